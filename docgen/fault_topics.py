@@ -109,8 +109,8 @@ TOPICS = (
     Topic(
         "Hosts without an agent",
         "how-to/controllers.md",
-        "container-former-gateway container-no-egress container-ports-closed container-replies "
-        "container-will-lose-egress host-uplink-unsaved no-controller published-kept-closed "
+        "container-no-egress container-ports-closed "
+        "host-uplink-unsaved no-controller published-kept-closed "
         "switch-disconnected "
         "controller feature-missing",
     ),
@@ -165,9 +165,8 @@ REMEDIES = {
     "conntrack-nearly-full": _RAISE_CONNTRACK,
     "conntrack-zones-shared": "separate the zones of OVN and Plait, as the message describes",
     "container-limit": "stay below the limit, as the message describes",
-    "container-no-egress": _RECREATE,
-    "container-ports-closed": _RECREATE,
-    "container-will-lose-egress": "give the device plait-host the firewall rule that the message names",
+    "container-no-egress": "restart the container, or create it again, as the message says",
+    "container-ports-closed": "restart the container, or create it again, as the message says",
     "container-ports-unshown": "write the ports into the settings of the program that asks Docker for them",
     "docker-lacks-resolver": "run 'plait docker setup'",
     "docker-server-lost": "run 'plait docker setup --undo', and start Plait's containers with '--dns'",

@@ -15,10 +15,10 @@ from tests.histories.test_containers import LABELS, Disk, Link
 from tests.histories.test_stores import rush
 from tests.support.sizes import differences, kinds_of_keys, sizes
 from tests.support.tiers import sized
+from tests.unit.frontends.sites import SiteWithDocker
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
-from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.replica.addresses import MIN_SPARES
 from plait.agent.replica.own_ports import OwnPorts
@@ -69,7 +69,7 @@ class Agent:
         self.own = OwnPorts(self.link, host.name, self.engine.faults, host.disk, has_gossip=True)
         feed = IntentFeed(self.link, self.engine, Interest(), lambda reason: None, replica=self.own.replica)
         self.engine.gate.open()
-        site = Site(
+        site = SiteWithDocker(
             Config(host=host.name, **getattr(host, "options", {})),
             self.own,
             self.engine,
@@ -77,10 +77,11 @@ class Agent:
             others=make_reach(self.engine),
             links=self.links,
             ask_docker=host.docker.ask,
+            relay=host.relay,
             host_uplink=Uplink(),
         )
         attachments = Attachments(site)
-        self.plugin = DockerPlugin(site, attachments, host.bridge)
+        self.plugin = DockerPlugin(site, attachments)
         self.plugin._engine._socket = self.plugin._containers._engine._socket = host.docker
         self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
         parts = (self.own, self.own.containers, feed, attachments, attachments.containers)
@@ -112,8 +113,8 @@ class Agent:
 
 
 class Host:
-    bridge = None
-    """The gateway bridge of a host without an agent."""
+    relay = None
+    """That of a host without an agent."""
 
     def __init__(self, intent, chance, groups, version, name="h1", root=None):
         self.name = name
@@ -121,7 +122,7 @@ class Host:
         self.switch = Switch()
         self.traps = {}
         self.docker = Dockerd(chance, self._answer, self.check_filter, version, root)
-        self.docker.has_files = self.bridge is None
+        self.docker.has_files = self.relay is None
         self.agent, self.is_cut = Agent(self), False
 
     async def _answer(self, path, body):

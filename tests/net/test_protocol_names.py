@@ -8,7 +8,6 @@ from tests.net.conftest import run
 from tests.support.privileges import skip_unless_privileged
 from tests.unit.net import test_firewall as listings
 
-from plait.controller.docker import gateway_rules
 from plait.features.encryption.confined import ConfinedFilter
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Opening, blocks, commands
@@ -35,10 +34,9 @@ def confined_chains() -> list[str]:
     "chains",
     [
         lambda: Ruleset(exits={}).chains(),
-        lambda: gateway_rules.tables(gateway_rules.Plan({}, {}, True), (4789,))[gateway_rules.IP_TABLE],
         confined_chains,
     ],
-    ids=["host uplink", "gateway bridge", "confined hosts"],
+    ids=["host uplink", "confined hosts"],
 )
 def test_the_rules_for_gre_load(chains) -> None:
     table = "\n".join(("table inet own {", *chains(), "}"))

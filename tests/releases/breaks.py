@@ -71,6 +71,13 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Choose whether each group with `--egress deny` restricts DNS": (),
     "Apply each file with rules once before you edit it": (),
     "Declare a virtual IP by `--address-pair`": (),
+    "Restart each container that `plait status` reports as `container-former-gateway`": (
+        "surface: fault container-former-gateway",
+        "surface: fault container-replies-lost",
+    ),
+    "Give the device `plait-host` your firewall rules for `docker_gwbridge` first": (
+        "surface: fault container-will-lose-egress",
+    ),
     "Exempt unencrypted tunnels from source NAT": (),
     "Set [`unannounced_vteps`](configuration.md#unannounced_vteps) on each host": (),
     "Open or block each published service that passes your rules in `DOCKER-USER`": (),

@@ -12,7 +12,7 @@ A frontend never chooses between the replica and the store. It passes its work t
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
@@ -32,11 +32,23 @@ if TYPE_CHECKING:
     from plait.agent.feeds.reach import ReachFeed
     from plait.agent.host_uplink.uplink import HostUplink
     from plait.agent.report.ports import Reporting
+    from plait.net.docker.containers import ListedContainer
     from plait.net.docker.engine import DockerEngine
 
 R = TypeVar("R")
-Ask = Callable[[str, str], AsyncGenerator[bytes, None]]
-"""Method and target of an HTTP request -> the answer's body in portions, the first of them empty."""
+
+
+class Relay(Protocol):
+    """A controller's access to Docker on a host without an agent. Its methods raise OSError."""
+
+    def ask_docker(self, method: str, target: str) -> AsyncGenerator[bytes, None]:
+        """Yield the body of the answer to an HTTP request in portions, the first of them empty."""
+
+    async def saved_container(self, sandbox: str) -> "ListedContainer | None":
+        """Return the container of a network namespace from Docker's files."""
+
+    async def detach_from_gateway_bridge(self, device: str) -> None:
+        """See `migrations/gateway_bridge.py`. `device` is one of the container's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +57,8 @@ class Site:
     and `engine.view` and `ports` have the results.
 
     `others`: None if there are no other hosts. `takes_offloads`: whether endpoints may leave
-    checksums and segments to the host. `ask_docker`: None if Docker answers on this machine, at the socket of
-    the options. `host_uplink`: None on a host with neither an agent nor a relay."""
+    checksums and segments to the host. `relay`: None if the frontend runs on the host itself, in its agent.
+    `host_uplink`: None on a host with neither an agent nor a relay."""
 
     config: Config
     own: OwnPorts
@@ -55,10 +67,15 @@ class Site:
     others: "ReachFeed | None" = None
     takes_offloads: Callable[[], bool] = lambda: True
     links: HostLinks = field(default_factory=HostLinks)
-    ask_docker: Ask | None = None
+    relay: Relay | None = None
     host_uplink: "HostUplink | None" = None
     parts: Parts = field(default_factory=Parts)
     _intents: Recent[str, Intent] = field(default_factory=Recent)
+
+    @property
+    def has_agent(self) -> bool:
+        """Whether the frontend runs on its host, and can read its files. Otherwise a controller runs it."""
+        return self.relay is None
 
     @property
     def store(self) -> Store:
@@ -69,8 +86,8 @@ class Site:
         """Return a client of the host's Docker, whose requests have no timeout."""
         from plait.net.docker.engine import DockerEngine  # Most hosts don't use Docker.
 
-        if self.ask_docker is not None:
-            return DockerEngine(self.ask_docker)
+        if self.relay is not None:
+            return DockerEngine(self.relay.ask_docker)
         return DockerEngine.at(self.config.docker_engine, timeout_s=None)
 
     async def transact(self, project: str, work: Callable[[Intent], Awaitable[R]], *, network: str = "") -> R:

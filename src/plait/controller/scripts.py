@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
-from plait.controller.docker.gateway_rules import TABLES
 from plait.model.pool import HOST_FOLDER, PROBE_MS, AgentlessHost, Controller
 
 KEY, CERTIFICATE, AUTHORITY = "host.key", "host.crt", "ca.crt"
@@ -111,9 +110,9 @@ done
 refuse "no controller has taken $host yet: let it reach $targets, and use the last script of 'plait host add'"
 """
 
-_LEAVE = f"""\
+_LEAVE = """\
 if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
-    networks=$(docker network ls --filter driver=plait --format '{{{{.Name}}}}') ||
+    networks=$(docker network ls --filter driver=plait --format '{{.Name}}') ||
         refuse "Docker does not answer: run 'systemctl start docker'"
     networks=$(echo "$networks" | xargs)
     [ -z "$networks" ] ||
@@ -123,14 +122,13 @@ if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
     state=/var/lib/plait-docker-relay
     [ ! -e "$state/host-uplink.json" ] || plait docker relay --remove # The relay was stopped before.
     [ ! -d "$state" ] || rmdir --ignore-fail-on-non-empty "$state"
-    for table in {shlex.join(reversed(TABLES))}; do nft "delete table $table" 2>/dev/null || true; done
 fi
 vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"
 for port in $(vsctl --bare --columns=name find interface type=patch external_ids:plait=owned); do
     vsctl --if-exists del-port "$port"
 done
 vsctl get open_vswitch . external_ids | grep -oE '"plait/([^"\\\\]|\\\\.)*"=' | while read -r key; do
-    vsctl remove open_vswitch . external_ids "${{key%=}}"
+    vsctl remove open_vswitch . external_ids "${key%=}"
 done
 rm -f "$folder/host.key" "$folder/host.crt" "$folder/ca.crt" "$folder/issued" "$folder/leave.sh"
 rmdir --ignore-fail-on-non-empty "$folder"

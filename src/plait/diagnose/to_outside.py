@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
-from plait.model.docker import GATEWAY_BRIDGE
 from plait.model.domains import is_public
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
@@ -79,15 +78,11 @@ def leave(
     if is_host_uplink(external):
         if reason := _explain_not_served(stored, router, sender, source):
             return replace(leaving, reason=reason)
-        if _has_host_gateway(stored, sender) and version_of(target) == 4:
-            leaving = _by_host_uplink(stored, leaving, "", external, target, opens)
-            note = f"Docker and the firewall of host {sender.host!r} decide from there on"
-            return replace(leaving, host=sender.host, whose=f"the address of host {sender.host!r}", note=note)
         if sender.lacks_host_uplink:
             reason = (
                 f"port {sender.name!r} is older than the host uplink of its host, or its Docker network has "
-                "plait.gateway=none: create it again, without that option, unless 'plait status' names a "
-                "firewall rule that holds it back"
+                "plait.gateway=none: create it again, without that option, unless 'plait status' asks "
+                "for a restart"
             )
             return replace(leaving, host=sender.host or "", reason=reason)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
@@ -345,13 +340,6 @@ def _floating_ip_of(stored: Stored, sender: Port, source: str, external: Network
         ),
         None,
     )
-
-
-def _has_host_gateway(stored: Stored, sender: Port) -> bool:
-    """Whether Docker's gateway bridge stands in for the host uplink, as it did before version 0.5."""
-    host = stored.hosts.get(sender.host or "")
-    is_earlier = sender.lacks_host_uplink or (host is not None and ABILITY not in host.abilities)
-    return is_earlier and GATEWAY_BRIDGE in sender.foreign_networks
 
 
 def _by_host_uplink(

@@ -533,7 +533,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `of_device`: the name of its laptop or phone, if that has ports in several networks.
     `foreign_networks`: the names of its container's networks that are not Plait's; `has_foreign_egress`: one
     of them is not internal. `is_secondary`: Docker prefers the default route of another of its ports.
-    `lacks_host_uplink`: by `plait.gateway=none`, or from before its host had one (`former_gateway.py`).
+    `lacks_host_uplink`: by `plait.gateway=none`, or from before its host had one (`without_uplink.py`).
     `tap_owner`: its device is a tap that its agent keeps, for this user id; -1: for no particular user.
     `migration`: the source and the target host of its machine's live migration; either may take the port.
     """

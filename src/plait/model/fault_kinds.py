@@ -463,24 +463,6 @@ WITHOUT_GATEWAY = _warning(
     "{remedy}",
     subject="{container}",
 )
-REPLIES_BY_GATEWAY = FaultKind(
-    "container-replies-lost",
-    "container {container!r} still uses docker_gwbridge, so it can't answer at Plait's published ports",
-    "create it again, so that it gets the host uplink",
-    subject="{container}",
-)
-FORMER_GATEWAY = _notice(
-    "container-former-gateway",
-    "container {container!r} still uses docker_gwbridge, and loses its egress if it joins a security group",
-    "restart it, so that it gets the host uplink",
-    subject="{container}",
-)
-GATEWAY_RULE_MISSES = _warning(
-    "container-will-lose-egress",
-    "container {container!r} will have no egress after its next start, because {reason}",
-    "{remedy}",
-    subject="{container}",
-)
 PORTS_WITHOUT_GATEWAY = FaultKind(
     "container-ports-closed",
     "container {container!r} has neither egress nor its published ports, because {reason}",

@@ -12,7 +12,6 @@ Network devices and namespaces
     links                veth pairs and taps for endpoints
     host_links           the same from an event loop, on this host or a remote one
     link_notices         hides the set-up of these pairs from sockets that follow links
-    bridge_ports         the ports of a Linux bridge
     endpoint_mtu         the MTU of running endpoints
     offloads             a device's offloads, as ethtool sets them
     packet_sizes         a device's GSO and GRO limits

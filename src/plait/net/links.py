@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -51,7 +51,7 @@ _ROUTE = struct.Struct("=BBBBBBBBI")  # rtmsg: family, lengths, TOS, table, prot
 _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
 _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
-_IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
+_IFLA_GROUP, _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 27, 1, 2, 1
 _IFLA_LINK, _IFLA_MASTER, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 10, 37, 46, 1
 _IFF_UP, _IFF_NOARP, _IFF_PROMISC = 0x1, 0x80, 0x100
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
@@ -318,6 +318,30 @@ def loose_taps() -> dict[str, str]:
     return {
         fields.get(_IFLA_ADDRESS, b"").hex(":"): name for name, fields in taps if _IFLA_MASTER not in fields
     }
+
+
+class Veth(NamedTuple):
+    """`namespace`: the id of its other end's; None if that is this one. `bridge`: "" if it is in none."""
+
+    name: str
+    namespace: int | None
+    bridge: str
+    group: int | None
+    alias: str
+
+
+def veths() -> list[Veth]:
+    """Raises OSError."""
+    found = []
+    for name, fields in _of_kind("veth").items():
+        namespace, master, group = (
+            struct.unpack("=i", fields[kind])[0] if kind in fields else None
+            for kind in (_IFLA_LINK_NETNSID, _IFLA_MASTER, _IFLA_GROUP)
+        )
+        alias = fields.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
+        with suppress(OSError):  # Its bridge has just been deleted.
+            found.append(Veth(name, namespace, socket.if_indextoname(master) if master else "", group, alias))
+    return found
 
 
 def _of_kind(wanted: str) -> dict[str, dict[int, bytes]]:

@@ -21,7 +21,6 @@ _ERROR, _DONE = 2, 3
 _TOGETHER = 64
 """Requests whose answers fit into a socket's default buffer."""
 _SO_RCVBUFFORCE = 33
-_SOL_NETLINK, _NETLINK_GET_STRICT_CHK = 270, 12
 _NOTICES_BYTES = 8 << 20
 """Unread notices of a socket. The kernel's default holds fewer than ten new veth pairs cause."""
 
@@ -71,16 +70,9 @@ def _message(kind: int, flags: int, body: bytes) -> bytes:
     return _HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 1, 0) + body
 
 
-def ask(
-    protocol: int, kind: int, flags: int, body: bytes, *, is_strict: bool = False
-) -> Iterator[tuple[int, bytes]]:
-    """Yield (type, body) of each message of the answer, until the kernel marks its end.
-
-    `is_strict`: a dump obeys all selectors of the request (Linux 4.20).
-    """
+def ask(protocol: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield (type, body) of each message of the answer, until the kernel marks its end."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol) as kernel:
-        if is_strict:
-            kernel.setsockopt(_SOL_NETLINK, _NETLINK_GET_STRICT_CHK, 1)
         kernel.bind((0, 0))
         kernel.send(_message(kind, flags, body))
         while True:

@@ -32,7 +32,9 @@ class Table:
     def write(self, *chains: str) -> None:
         """Replace the table's rules with those of these chains, in one transaction."""
         self._chains, self._listed = (), ""
-        write_tables({self._name: chains})
+        name, body = self._name, "".join(f"{each}\n" for each in chains)
+        lines = f"add table {name}\nadd chain {name} {_MARK}\ndelete chain {name} {_MARK}\n"
+        run("nft", "--file", "-", lines=f"{lines}flush table {name}\ntable {name} {{\n{body}}}\n")
 
     def ensure(self, *chains: str, is_suspect: bool = True) -> bool:
         """Write these chains unless the table has them; return whether it was as this object had left it.
@@ -65,16 +67,6 @@ class Table:
     def listing(self) -> str:
         """Return the table as nft prints it; "" if it does not exist."""
         return output("nft", "--handle", "--stateless", f"list table {self._name}", may_fail=True)
-
-
-def write_tables(tables: Mapping[str, Iterable[str]]) -> None:
-    """Replace the rules of several tables in one transaction. Blocks, and raises NamespaceUnusable."""
-    lines = ""
-    for name, chains in tables.items():
-        body = "".join(f"{each}\n" for each in chains)
-        lines += f"add table {name}\nadd chain {name} {_MARK}\ndelete chain {name} {_MARK}\n"
-        lines += f"flush table {name}\ntable {name} {{\n{body}}}\n"
-    run("nft", "--file", "-", lines=lines)
 
 
 def chain(name: str, rules: Iterable[str], *, hook: str = "") -> str:

@@ -145,33 +145,19 @@ def test_status_names_the_hosts_that_a_controller_could_not_take_over(pool: Cli)
     assert "controller c2: can't take over 1 host (h4)" in notice
 
 
-def test_why_knows_that_a_container_leaves_by_its_hosts_gateway(pool: Cli) -> None:
-    async def note_gateway() -> None:
-        async with closed_after(open_store(pool.url)) as store:
-            await Intent(store).ports.set("one", foreign_networks=("docker_gwbridge",))
-
+def test_why_knows_that_a_host_without_docker_has_no_host_uplink(pool: Cli) -> None:
     pool(*ADD)
     pool.put(Put(keys.host("h4"), encode(LiveHost(name="h4", vtep="192.0.2.4"))))
     pool("network", "create", "web", "--subnet", "10.0.0.0/24")
     pool("host-uplink", "enable", "web")
     pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
     assert "can't have the host uplink" in pool("why", "one", "198.51.100.10").out
-    asyncio.run(note_gateway())
-    answer = pool("why", "one", "198.51.100.10").out
-    assert "can't have the host uplink" not in answer
-    assert "Docker and the firewall of host 'h4' decide" in answer
 
 
-@pytest.mark.parametrize(
-    ("foreign", "answer"),
-    [((), "older than the host uplink"), (("docker_gwbridge",), "Docker and the firewall")],
-)
-def test_why_knows_that_an_earlier_port_lacks_the_host_uplink(
-    pool: Cli, foreign: tuple[str, ...], answer: str
-) -> None:
+def test_why_knows_that_an_earlier_port_lacks_the_host_uplink(pool: Cli) -> None:
     async def upgrade() -> None:
         async with closed_after(open_store(pool.url)) as store:
-            await Intent(store).ports.set("one", foreign_networks=foreign, lacks_host_uplink=True)
+            await Intent(store).ports.set("one", lacks_host_uplink=True)
 
     pool(*ADD)
     pool.put(Put(keys.host("h4"), encode(LiveHost(name="h4", vtep="192.0.2.4", abilities=("host uplink",)))))
@@ -179,7 +165,7 @@ def test_why_knows_that_an_earlier_port_lacks_the_host_uplink(
     pool("host-uplink", "enable", "web")
     pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
     asyncio.run(upgrade())
-    assert answer in pool("why", "one", "198.51.100.10").out
+    assert "older than the host uplink" in pool("why", "one", "198.51.100.10").out
 
 
 @pytest.mark.parametrize(("port", "version"), [("8080/tcp", 4), ("8080/tcp", 6), ("8080/udp", 4)])

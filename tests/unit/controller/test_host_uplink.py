@@ -12,19 +12,16 @@ import pytest
 from msgspec.structs import replace
 from tests.unit.docker.adoption.servers import iptables
 
+from plait.agent.host_uplink.closed_ports import closed_ports
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
-from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.machine import UplinkMachine
 from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.orders import Order, Report
-from plait.controller.docker import gateway_firewall
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
-from plait.controller.docker.gateway_firewall import Firewall, missed_rules
 from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, end_host_uplink, relays_machine
 from plait.controller.listener import HostConnections
-from plait.docker.driver.protocol import PortBinding
 from plait.model import fault_kinds, formats
-from plait.model.host_uplink import SUBNETS, Listener
+from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.model.view.records import RoutedSubnet
 from plait.net.firewall import listing
@@ -200,56 +197,6 @@ async def test_an_old_relay_is_reported_and_keeps_its_connection(tmp_path):
         assert not channel.ended.is_set()
 
 
-@pytest.mark.parametrize(
-    ("rules", "prefix", "is_missed"),
-    [
-        (["FORWARD -i docker_gwbridge -j DROP"], "10.0.0.0/24", True),
-        (["INPUT -i docker_gwbridge -p tcp --dport 22 -j DROP"], "10.0.0.0/24", True),
-        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], "10.0.0.0/24", True),
-        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], SUBNETS[4], True),
-        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], "172.20.0.0/24", False),
-        (["FORWARD -i docker_gwbridge -j DROP", "FORWARD -i plait-host -j DROP"], "10.0.0.0/24", False),
-        (["FORWARD -d 192.0.2.0/24 -j DROP", "INPUT -p tcp --dport 22 -j DROP"], "10.0.0.0/24", False),
-    ],
-)
-def test_a_rule_is_missed_if_it_closes_only_the_bridge(rules, prefix, is_missed):
-    host = Firewall([iptables("filter", *rules)], ["172.18.0.0/16"], {4: "eth0"})
-    assert any(missed_rules(host, [prefix], ())) == is_missed
-
-
-def test_dockers_own_rules_for_the_bridge_are_not_missed():
-    table = iptables(
-        "filter",
-        "FORWARD -j DOCKER-USER",
-        "FORWARD -j DOCKER-ISOLATION-STAGE-1",
-        "FORWARD -o docker_gwbridge -j DOCKER",
-        "FORWARD -i docker_gwbridge ! -o docker_gwbridge -j ACCEPT",
-        "FORWARD -i docker_gwbridge -o docker_gwbridge -j DROP",
-        "DOCKER ! -i docker_gwbridge -o docker_gwbridge -j DROP",
-        "DOCKER-ISOLATION-STAGE-1 -i docker_gwbridge ! -o docker_gwbridge -j DOCKER-ISOLATION-STAGE-2",
-        "DOCKER-ISOLATION-STAGE-2 -o docker0 -j DROP",
-        "DOCKER-USER -j RETURN",
-    )
-    assert not any(missed_rules(Firewall([table], ["172.18.0.0/16"], {4: "eth0"}), ["10.0.0.0/24"], ()))
-
-
-def test_an_unread_firewall_is_an_error_on_a_host_with_the_bridge(monkeypatch):
-    route = gateway_firewall.links.Reached("172.18.0.0/16", "docker_gwbridge", True, False)
-    monkeypatch.setattr(listing, "read", lambda: [dataclasses.replace(iptables("filter"), error="no nft")])
-    monkeypatch.setattr(gateway_firewall.links, "in_any_table", lambda: [route])
-    with pytest.raises(OSError, match="no nft"):
-        gateway_firewall.read()
-
-
-def test_no_rule_is_missed_on_a_host_without_the_bridge(monkeypatch):
-    tables = [iptables("filter", "INPUT -p tcp --dport 8080 -j DROP", tool="ip6tables")]
-    monkeypatch.setattr(listing, "read", lambda: tables)
-    monkeypatch.setattr(gateway_firewall.links, "in_any_table", list)
-    monkeypatch.setattr(gateway_firewall.link, "internet_devices", lambda: {6: "eth0"})
-    ports = [PortBinding(proto=6, port=80, host_port=8080)]
-    assert not any(missed_rules(gateway_firewall.read(), ["fd00::/64"], ports))
-
-
 @pytest.mark.parametrize("devices", [["docker_gwbridge"], ["docker_gwbridge", "plait-host"]])
 def test_a_relay_reports_a_rule_that_misses_new_containers(tmp_path, monkeypatch, devices):
     monkeypatch.setattr(firewalls, "egress_probes", list)
@@ -294,10 +241,3 @@ async def test_an_earlier_port_is_served_only_if_the_input_chains_admit_it(monke
 def test_an_earlier_port_stays_closed_if_a_rule_refuses_some_of_its_clients(rules, is_closed):
     tables = [iptables("filter", *(f"INPUT {rule}" for rule in rules), tool="ip6tables")]
     assert bool(closed_ports(order(80).desired.ports, tables, {6: "eth0"})) == is_closed
-
-
-@pytest.mark.parametrize(("prefix", "is_missed"), [("fd00::/64", True), ("10.0.0.0/24", False)])
-def test_an_input_rule_is_missed_if_it_closes_a_port_of_dockers_proxy(prefix, is_missed):
-    tables = [iptables("filter", "INPUT -p tcp --dport 8080 -j DROP", tool="ip6tables")]
-    ports = [PortBinding(proto=6, port=80, host_port=8080)]
-    assert any(missed_rules(Firewall(tables, [], {6: "eth0"}), [prefix], ports)) == is_missed

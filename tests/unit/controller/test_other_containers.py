@@ -33,7 +33,7 @@ def set_servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 @pytest.fixture
 def written(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     tables: list[tuple[str, ...]] = []
-    monkeypatch.setattr(nftables, "write_tables", lambda new: tables.extend(new.values()))
+    monkeypatch.setattr(nftables.Table, "write", lambda _, *chains: tables.append(chains))
     return tables
 
 

@@ -14,7 +14,6 @@ from tests.histories.test_stores import rush
 
 from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import Channel
-from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.controller.docker.relay import PATIENCE_S, HostSide, Relay
 from plait.docker.driver.protocol import MARK, PROMISE
 from plait.net.docker.containers import Container
@@ -41,7 +40,7 @@ async def host(folder: Path) -> AsyncIterator[tuple[Channel, list[str]]]:
         return HttpResponse(404, b"gone") if "gone" in target else HttpResponse(200, b"[]")
 
     here, there = [Channel(*await asyncio.open_connection(sock=each)) for each in socket.socketpair()]
-    there.handlers = HostSide(folder / "docker.sock", GatewayGuard()).handlers()
+    there.handlers = HostSide(folder / "docker.sock").handlers()
     async with serving(folder / "docker.sock", engine), asyncio.TaskGroup() as tasks:
         tasks.create_task(here.run())
         tasks.create_task(there.run())
@@ -75,9 +74,6 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
             ("set_mtu", "no-such0", 1300),
             ("peer_name", "no-such0"),
             ("set_alias", "no-such0", "a"),
-            ("guard_gateway", "no-such0", (4789,)),
-            ("exempt_gateway", "no-such0"),
-            ("set_gateway_link", "no-such0", False),
         ):
             with pytest.raises(LinkUnusable, match="does not belong to Plait"):
                 await channel.call(*call)
@@ -85,6 +81,11 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
             with pytest.raises(OSError, match=r"."):
                 await channel.call(*call)
         assert asked == []
+
+
+async def test_the_relay_lets_a_controller_of_the_last_release_give_egress(tmp_path: Path) -> None:
+    async with host(tmp_path) as (channel, _):
+        assert await channel.call("rules_for_gateway", ["10.0.0.0/24"], [], returns=list[str]) == []
 
 
 async def test_calls_fail_once_the_connection_has_ended() -> None:

@@ -24,7 +24,7 @@ class Server:
     name = "h1"
 
     def __init__(self) -> None:
-        self.bridge = None
+        self.relay = None
         self.intent, self.disk, self.devices, self.switch = Intent(MemoryStore()), Disk(), {}, Switch()
         self.docker = DockerdWithBridges(
             random.Random(0), lambda *call: self.agent.answer(*call), lambda container: None, 28

@@ -14,7 +14,6 @@ import pytest
 from tests.unit.controller.test_relay import LOST
 
 import plait
-from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.controller.docker.relay import HostSide
 from plait.model.docker import NetworkDefinition
 from plait.net import programs
@@ -84,7 +83,7 @@ async def test_every_request_names_a_version(dockerd, connect):
 
 
 async def test_the_relay_adds_the_version_for_a_controller(dockerd):
-    host = HostSide(SOCKET, GatewayGuard())
+    host = HostSide(SOCKET)
     await host.begin_request("GET", "/networks")
     await host.close()
     assert dockerd.targets == ["/version", "/v1.51/networks"]

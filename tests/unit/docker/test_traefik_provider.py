@@ -1,16 +1,17 @@
 """Labels leave their host only for a Traefik that has asked, and lead only to their own host's containers."""
 
 import asyncio
-import dataclasses
 import re
 import select
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.support.ports import free_port
 from tests.unit.docker.server import Server, on_server
 from tests.unit.docker.test_traefik_settings import ENDPOINT, traefik_process
+from tests.unit.frontends.sites import Relay
 
 from plait.docker.traefik import provider, settings
 from plait.model.codec import encode
@@ -62,8 +63,7 @@ def process(monkeypatch, tmp_path) -> Path:
 
 
 def add_provider(server: Server) -> asyncio.Task:
-    site = dataclasses.replace(server.site, ask_docker=None)
-    server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
+    server.add(provider.TraefikProvider(server.site, server.agent.plugin._reconciler))
     return server.agent.tasks[-1]
 
 
@@ -161,7 +161,8 @@ async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefi
 
 @on_server
 async def test_a_controller_opens_no_socket_for_a_host_without_an_agent(server, listeners):
-    server.add(provider.TraefikProvider(server.site, server.agent.plugin._reconciler))
+    site = replace(server.site, relay=Relay(server.docker.ask))
+    server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
     await server.add_network("front", "10.1.0.0/27")
     await start_traefik(server)
     assert not listeners

@@ -41,7 +41,7 @@ class HostPort:
     """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay.
 
     `is_bound`: the container's engine holds it instead of the relay, or its address is not the host's.
-    `is_earlier`: see `earlier_ports.py`. `hidden`: see `hidden_targets.py`.
+    `is_earlier`: see `closed_ports.py`. `hidden`: see `hidden_targets.py`.
     """
 
     publication: str

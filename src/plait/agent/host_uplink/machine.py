@@ -23,8 +23,8 @@ from typing import Any
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.host_uplink.closed_ports import closed_ports
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
-from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.firewall import HostFirewall
 from plait.agent.host_uplink.hidden_targets import HiddenTargets
 from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel

@@ -5,9 +5,6 @@
 
 channel.py           calls in both directions on the relay's connection
 host_uplink.py       both ends of the host uplink's orders and reports
-gateway_rules.py     the rules for containers that got Docker's gateway bridge before version 0.5
-gateway_guard.py     keeps them in force
-gateway_firewall.py  the operator's rules that close that bridge, but not the host uplink
 other_containers.py  DNS for the containers outside Plait's networks
 saved_containers.py  a starting container and fixed addresses, from Docker's files
 """

@@ -19,13 +19,13 @@ from pathlib import Path
 
 import structlog
 
-from plait.controller.docker import gateway_firewall, saved_containers
+from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import MAX_OPEN_CALLS, MAX_ORDER_BYTES, PROTOCOL, Channel, Handlers
-from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.controller.docker.host_uplink import ORDER_FILE, RelaysUplink, relays_machine
 from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE, PortBinding
+from plait.migrations import gateway_bridge
 from plait.model.docker import is_sandbox
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import ListedContainer
@@ -39,7 +39,7 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
 from plait.net.unix_http import HttpError, serving
 from plait.retry import Reconnect
-from plait.tasks import SharedWork, closed_after
+from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import Replica
 
@@ -79,7 +79,6 @@ class Relay:
         self._has_driver = asyncio.Event()
         self._waits_until = inf
         """The deadline of the first call that has found no controller in this outage."""
-        self._guard = GatewayGuard()
         self.translation = DnsTranslation()
         self._uplink = RelaysUplink(relays_machine(state_dir), state_dir / ORDER_FILE)
 
@@ -114,7 +113,6 @@ class Relay:
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         self._uplink.recall()
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
-            tasks.create_task(self._guard.run(self._reconnect))
             tasks.create_task(self.translation.run())
             tasks.create_task(self._uplink.run())
             async for pool in pools:
@@ -141,7 +139,7 @@ class Relay:
             self._driving, self._waits_until = channel, inf
             self._has_driver.set()
 
-        host_side = HostSide(self._engine, self._guard)
+        host_side = HostSide(self._engine)
         of_uplink = self._uplink.handlers(lambda: self._driving is channel)
         channel.handlers = {**host_side.handlers(), **of_uplink, "ask_here": ask_here}
         try:
@@ -149,11 +147,6 @@ class Relay:
         finally:
             self._lose(channel)
             await host_side.close()
-
-    def _reconnect(self) -> None:
-        """Make the controller inspect all containers. It closes and reports those that can't be guarded."""
-        if self._driving is not None:
-            self._lose(self._driving)
 
     def _lose(self, channel: Channel) -> None:
         channel.close()
@@ -191,6 +184,7 @@ async def run(*, ovsdb: str, plugins: Path, engine: Path, state_dir: Path) -> No
     """Run until SIGTERM or SIGINT. Raises SocketUnusable."""
     relay = Relay(ovsdb, engine, state_dir)
     async with serving(plugins / protocol.SOCKET, relay.answer):
+        gateway_bridge.remove_guard()
         relay.translation.reconcile()  # Docker starts its containers next.
         Notifier().ready()
         calling = asyncio.create_task(relay.run())
@@ -203,19 +197,17 @@ async def run(*, ovsdb: str, plugins: Path, engine: Path, state_dir: Path) -> No
 class HostSide:
     """The calls of one controller, which can't run or read anything else. Docker answers at `engine`."""
 
-    def __init__(self, engine: Path, guard: GatewayGuard) -> None:
+    def __init__(self, engine: Path) -> None:
         self._engine = EngineSocket(engine)
-        self._guard = guard
         self._links = HostLinks()
-        self._firewall = SharedWork(lambda: asyncio.to_thread(gateway_firewall.read))
         self._numbers = count()
         self._answers: dict[int, AsyncGenerator[bytes, None]] = {}
 
     def handlers(self) -> Handlers:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
-        of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
-        of_host = self.reached, self.peer_name, self.default_gateways, self.rules_for_gateway
+        of_gateway = self.set_gateway_link, self.rules_for_gateway
+        of_host = self.reached, self.peer_name, self.default_gateways, self.saved_container
         return {each.__name__: each for each in (*of_links, *of_host, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
@@ -245,9 +237,6 @@ class HostSide:
         return await self._links.peer_name(_ours(device)) or ""
 
     async def remove(self, device: str) -> bool:
-        """Remove a link. A container that still has it loses its gateway, which only this link can find."""
-        with suppress(OSError):  # The container is ending.
-            await self.set_gateway_link(device, False)
         return await self._links.remove(_ours(device))
 
     async def aliases(self, prefix: str) -> dict[str, str]:
@@ -259,20 +248,16 @@ class HostSide:
     async def default_gateways(self, sandbox: str) -> dict[int, str]:
         return await self._links.default_gateways(sandbox) if is_sandbox(sandbox) else {}
 
-    # -- the former gateway
-
-    async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
-        await asyncio.to_thread(self._guard.guard, _ours(device), udp_ports)
-
-    async def exempt_gateway(self, device: str) -> None:
-        await asyncio.to_thread(self._guard.exempt, _ours(device))
+    # -- Docker's gateway bridge, by the calls of version 0.5.0
 
     async def set_gateway_link(self, device: str, is_up: bool) -> bool:
-        return await asyncio.to_thread(self._guard.set_link, _ours(device), is_up=is_up)
+        """Detach all containers, and so return False. Docker attaches one again when it leaves a network."""
+        await asyncio.to_thread(gateway_bridge.detach_containers)
+        return False
 
     async def rules_for_gateway(self, prefixes: list[str], ports: list[PortBinding]) -> list[str]:
-        """See `gateway_firewall.missed_rules`."""
-        return list(gateway_firewall.missed_rules(await self._firewall.after_now(), prefixes, ports))
+        """Without this answer, a controller of version 0.5.0 starts containers without egress."""
+        return []
 
     # -- Docker
 

@@ -14,7 +14,6 @@ from plait.controller.docker.channel import Channel, is_unknown_call
 from plait.controller.docker.host_uplink import RelayedMachine
 from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
-from plait.docker.driver.protocol import PortBinding
 from plait.frontends.attachments import Attachments
 from plait.intent import IntentError
 from plait.model.container_records import DOCKER
@@ -92,32 +91,29 @@ class _RelayedLinks(HostLinks):
         yield
 
 
-class _RelayedBridge:
-    """The `GatewayBridge` of the host on `line`."""
+class _Relay:
+    """The `Relay` of the host on `line`."""
 
     def __init__(self, line: HostConnections) -> None:
         self._line = line
+
+    async def ask_docker(self, method: str, target: str) -> AsyncGenerator[bytes, None]:
+        relay = self._line.need_relay()
+        request = await relay.call("begin_request", method, target, returns=int)
+        try:
+            yield b""
+            while portion := await relay.call("read_answer", request, returns=bytes):
+                yield portion
+        finally:
+            with suppress(OSError):
+                await relay.call("end_request", request)
 
     async def saved_container(self, sandbox: str) -> ListedContainer | None:
         saved = cast(type[ListedContainer], ListedContainer | None)
         return await self._line.need_relay().call("saved_container", sandbox, returns=saved)
 
-    async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
-        await self._line.need_relay().call("guard_gateway", device, udp_ports)
-
-    async def exempt_gateway(self, device: str) -> None:
-        await self._line.need_relay().call("exempt_gateway", device)
-
-    async def set_gateway_link(self, device: str, is_up: bool) -> bool:
-        try:
-            return await self._line.need_relay().call("set_gateway_link", device, is_up, returns=bool)
-        except OSError as error:
-            if is_unknown_call(error):
-                return False  # A relay before version 0.3 gives no container the gateway.
-            raise
-
-    async def rules_for_gateway(self, prefixes: list[str], ports: list[PortBinding]) -> list[str]:
-        return await self._line.need_relay().call("rules_for_gateway", prefixes, ports, returns=list[str])
+    async def detach_from_gateway_bridge(self, device: str) -> None:
+        await self._line.need_relay().call("set_gateway_link", device, False, returns=bool)
 
 
 class RemoteDocker(Part):
@@ -125,10 +121,10 @@ class RemoteDocker(Part):
 
     def __init__(self, site: Site, line: HostConnections, machine: RelayedMachine) -> None:
         self._machine = machine
-        self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)
+        self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), relay=_Relay(line))
         self._line = line
         self._attachments = Attachments(site)
-        self._docker = DockerPlugin(site, self._attachments, _RelayedBridge(line))
+        self._docker = DockerPlugin(site, self._attachments)
         self._knows_fixed_addresses = False
 
     async def run(self) -> None:
@@ -174,8 +170,8 @@ class RemoteDocker(Part):
         """This comes before the first order of the host uplink, and needs the store only once."""
         async for retry in Retry():
             try:
-                if self._docker.gateway is not None:
-                    await self._docker.gateway.close_ports()
+                if self._docker.without_uplink is not None:
+                    await self._docker.without_uplink.close_ports()
                 break
             except (IntentError, StoreError) as error:
                 if retry.is_new(str(error)):
@@ -189,14 +185,3 @@ class RemoteDocker(Part):
                 self._site.own.addresses.withheld = fixed
             self._knows_fixed_addresses = True
         return (await self._docker.answer(path, body)).body
-
-    async def _ask_engine(self, method: str, target: str) -> AsyncGenerator[bytes, None]:
-        relay = self._line.need_relay()
-        request = await relay.call("begin_request", method, target, returns=int)
-        try:
-            yield b""
-            while portion := await relay.call("read_answer", request, returns=bytes):
-                yield portion
-        finally:
-            with suppress(OSError):
-                await relay.call("end_request", request)

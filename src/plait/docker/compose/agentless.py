@@ -40,7 +40,7 @@ def plan_move(
     project: Project, cluster: ClusterFacts, resolver: Resolver, request: Request, kernel: Kernel
 ) -> Plan:
     config, missed = project.config, _missed_rules(project, kernel)
-    file = _guarded_file(project, cluster, missed)
+    file = _guarded_file(project, missed)
     names = {network.name: name_in_plait(network) for network in config.movable_networks}
     decision = decide(project, cluster, NetworkPlan(warnings=[*file.remarks], networks=names), request)
     bridges = [name for name in names if project.driver(name) == BRIDGE]
@@ -116,14 +116,14 @@ def _missed_rules(project: Project, kernel: Kernel) -> list[str]:
     return reasons + [f"the firewall can't be read ({why})" for why in kernel.failures if trial.steps]
 
 
-def _guarded_file(project: Project, cluster: ClusterFacts, missed: Sequence[str]) -> OverrideFile:
+def _guarded_file(project: Project, missed: Sequence[str]) -> OverrideFile:
     """Return the `network_file`, without the host uplink if that has ever `missed` a rule."""
     before = project.files.before.override
     if not missed and _WITHOUT_GATEWAY not in before:
         return network_file(project.config)
     remarks = [Message(f"the containers get no egress and no -p, because {why}", _REMEDY) for why in missed]
-    # Version 0.4 knows only the value plait, and Compose would create a network again for another value.
-    is_former = cluster.has_former_gateway if missed else f"{options.GATEWAY}: none" not in before
+    # Version 0.4 has written the value plait, and Compose would create a network again for another value.
+    is_former = not missed and f"{options.GATEWAY}: none" not in before
     if is_former:
         problem = "from version 0.5 on, a container of this project has egress once it is created again"
         remarks.append(Message(problem, f"give the device {host_uplink.DEVICE} the rules of its bridges"))

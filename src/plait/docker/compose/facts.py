@@ -263,8 +263,6 @@ class ClusterFacts:
     groups: Sequence[Group] = ()
     pairs: Sequence[Connection] = ()
     """The security groups of its project in Plait, and the pair policies between them, by ids."""
-    has_former_gateway: bool = False
-    """A controller before version 0.5 drives this host."""
 
     def live_hosts(self, service: str) -> set[str]:
         """Return the other hosts that run a service."""

@@ -31,8 +31,6 @@ from plait.model.docker import (
     DockerNetwork,
     plait_name,
 )
-from plait.model.entities import LiveHost
-from plait.model.host_uplink import ABILITY
 from plait.model.volumes import with_holders
 from plait.model.watched_files import Disk
 from plait.net import folders
@@ -42,8 +40,8 @@ from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
 from plait.net.unix_http import HttpError
-from plait.store import keys, screened
-from plait.store.reads import read_below, readable
+from plait.store import keys
+from plait.store.reads import read_below
 
 R = TypeVar("R")
 
@@ -202,7 +200,6 @@ async def read_application(project: Project, intent: Intent) -> Application:
 async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFacts:
     stored = await read_application(project, intent)
     ports = [port for port in await container_ports(intent.store, stored.project) if port.host != host]
-    hosts = readable(LiveHost, await screened.read(intent.store, [keys.host(host)]))
     within = intent.within(stored.project)
     groups = await NamedRestrictions(within).groups()
     return ClusterFacts(
@@ -214,7 +211,6 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
         missing_groups=await _missing_groups(project.config, within),
         groups=groups,
         pairs=await within.connections.by_ids() if any(group.selector for group in groups) else (),
-        has_former_gateway=any(ABILITY not in live.abilities for live in hosts),
     )
 
 

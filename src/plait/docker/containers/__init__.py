@@ -18,5 +18,6 @@ data            the machines that have the data of those services
 mount_watch     whether those services change their bind mounts
 ending          the removal of an application that was ended
 schedules       the removal of its jobs
+without_uplink  containers that are older than the host uplink of a host without an agent
 refused         starts that have failed, and their repetition
 """

@@ -69,7 +69,7 @@ def _instead_of_default(
 
 def report(site: Site, listed: Collection[ListedNetwork]) -> None:
     """Replace the host's notices. A controller can't read the settings of its hosts' dockerd."""
-    settings = settings_of(dockerd.of_host() if site.ask_docker is None else None)
+    settings = settings_of(dockerd.of_host() if site.has_agent else None)
     records, faults = site.own.records, list[Fault]()
     for shown in sorted(listed, key=lambda shown: shown.name):
         if docker := records.find(DockerNetwork, keys.docker(records.host, shown.id)):

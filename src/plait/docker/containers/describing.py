@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.without_uplink import ContainersWithoutUplink
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.former_gateway import FormerGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.docker.swarm.catalog import Catalogs
@@ -87,7 +87,7 @@ class Describer:
     engine: DockerEngine
     reconciler: ContainerReconciler
     catalogs: Catalogs
-    gateway: FormerGateway | None
+    without_uplink: ContainersWithoutUplink | None
 
     async def describe(
         self, container: Inspected, members: Sequence[Member], losses: Collection[str]
@@ -98,6 +98,7 @@ class Describer:
         """
         routed: list[ContainerEndpoint] = []
         others: list[ContainerEndpoint] = []
+        ports: list[tuple[DockerNetwork, Port]] = []
         problems: list[Fault | str] = []
         foreign: dict[str, bool] = {}
         """The other drivers' networks by name, and whether each has egress."""
@@ -111,6 +112,7 @@ class Describer:
             elif docker.has_docker_gateway and not with_gateway:
                 foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
+                ports.append((docker, port))
                 problems += await self._name_problems(joined.interface_name, port)
                 for address in (joined.ipam.link_local or ()) if joined.ipam else ():
                     if not any(span(pair.prefix).covers(span(address)) for pair in port.address_pairs):
@@ -130,9 +132,9 @@ class Describer:
             ) is not None:
                 problems.append(Message(f"runs without its port, because {reason}", "restart it"))
         endpoints = (*routed, *others)
-        if self.gateway and await self.gateway.follow(container, has_foreign_egress=any(foreign.values())):
-            foreign[GATEWAY_BRIDGE] = True
-        is_reported = self.gateway is not None and self.gateway.is_following(container.id)
+        is_reported = self.without_uplink is not None and await self.without_uplink.follow(
+            container, ports, has_foreign_egress=any(foreign.values())
+        )
         if endpoints and len(endpoints) == len(container.joined) and not foreign and not is_reported:
             problems += _route_problems(container, has_egress=bool(routed))
         egress = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE

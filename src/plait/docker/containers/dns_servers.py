@@ -50,7 +50,6 @@ class DnsServers:
         self._site = site
         self._networks = networks
         self._engine = engine
-        self._has_agent = site.ask_docker is None
         self._listed: dict[str, ListedNetwork] = {}
         self._problems: dict[str, Fault] = {}
         """By port id: why its container would not find the names of other hosts."""
@@ -99,7 +98,7 @@ class DnsServers:
             self._site.engine.change([Change(ContainerDns, id, replace(record, has_net_admin=True))])
 
     async def _forwards_inside(self) -> bool:
-        if self._version is None and self._has_agent:
+        if self._version is None and self._site.has_agent:
             self._daemon = dockerd.of_host()
             self._version = 0 if self._daemon is None else (await self._engine.info()).major_version
         if self._daemon is None or docker_dns.upstream_of(self._daemon) is not Upstream.HOST:
@@ -146,7 +145,9 @@ class DnsServers:
         """Prepare a container's ports for the queries that Docker passes on. Raises NotFound, StoreError."""
         wanted = self.other_names(container, (port.network for port in ports))
         reason = (
-            "" if self._has_agent else _loopback_problem(container, ports) or self._ndots_problem(container)
+            ""
+            if self._site.has_agent
+            else _loopback_problem(container, ports) or self._ndots_problem(container)
         )
         for port in ports:
             if (

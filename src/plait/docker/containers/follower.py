@@ -34,8 +34,8 @@ from plait.docker.containers.listing import Listing
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
+from plait.docker.containers.without_uplink import ContainersWithoutUplink
 from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
-from plait.docker.driver.former_gateway import FormerGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.published import PublishedPorts
 from plait.docker.driver.starting import StartingContainers
@@ -98,7 +98,7 @@ class ContainerFollower:
         published: PublishedPorts,
         roster: Roster,
         identities: Identities,
-        gateway: FormerGateway | None,
+        without_uplink: ContainersWithoutUplink | None,
     ) -> None:
         self._site = site
         self._attachments = attachments
@@ -115,11 +115,9 @@ class ContainerFollower:
         self._queue = attachments.containers.queue
         self.leftovers = Leftovers(site, attachments, networks, endpoints, starting, refused.doubt_conflicts)
         self._describer = Describer(
-            site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs, gateway
+            site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs, without_uplink
         )
-        self._gateway = gateway
-        if gateway is not None:
-            gateway.on_doubt = self._inspect_later
+        self._without_uplink = without_uplink
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
         self._listing = Listing(site, networks)
@@ -157,7 +155,7 @@ class ContainerFollower:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
             group.create_task(self._follow_services())
-            if self._site.ask_docker is None:  # A controller can't read its hosts' files.
+            if self._site.has_agent:  # A controller can't read its hosts' files.
                 group.create_task(self.guard.data.watch.run())
 
     async def note_move(self, request: dict[str, Any]) -> None:
@@ -221,7 +219,7 @@ class ContainerFollower:
         if (event.kind, event.action) == ("container", "create"):
             self._created.add(event.actor.id)
             self._titles[event.actor.id] = event.actor.attributes.get("name", "")
-            if self._gateway is None:  # A controller can't read Docker's files.
+            if self._site.has_agent:  # A controller can't read Docker's files.
                 self._expected.add(event.actor.id)
             asyncio.get_running_loop().call_later(CREATED_FOR_S, self._list_later, event.actor.id)
         if (changed := _changed_container(event)) is not None:
@@ -359,8 +357,8 @@ class ContainerFollower:
             *self._networks.inspections.by_id,
         }:
             self._inspect_later(id)
-        if self._gateway is not None:
-            self._queue.add("", self._gateway.list_earlier)
+        if self._without_uplink is not None:
+            self._queue.add("", self._without_uplink.list_remaining)
         self._queue.add("", self._keep_in)
         self._queue.add("", self._note_root)
         self._queue.add("", self._report_settings)
@@ -530,8 +528,8 @@ class ContainerFollower:
             or not container.state.running
         ):
             self._reconciler.forget(id)
-            if self._gateway is not None:
-                self._gateway.forget(id)
+            if self._without_uplink is not None:
+                self._without_uplink.forget(id)
             return []
         of_service = await self._swarm.catalogs.labels_of(container.labels)
         if of_service is None and not any(

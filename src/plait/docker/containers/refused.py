@@ -118,8 +118,9 @@ class RefusedStarts:
         if marked:
             return _Refusal(reason=marked, is_lasting=True)
         if any(text in error for text in _WITHOUT_PLUGIN):
-            has_agent = self._site.ask_docker is None
-            return _Refusal(reason="the agent was down" if has_agent else "the relay did not answer")
+            return _Refusal(
+                reason="the agent was down" if self._site.has_agent else "the relay did not answer"
+            )
         return None
 
     def _note_losses(self, id: str, container: Container | None, refused_in: str) -> None:

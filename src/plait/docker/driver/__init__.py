@@ -9,6 +9,5 @@ promises        endpoints that have addresses, but no port yet
 routes          the routes that an endpoint gives its container
 bindings        the ports of the host that `docker run -p` asks for
 published       those ports, published by the container's gateways
-former_gateway  the containers from before a host without an agent had the host uplink
 package         the plugin for swarms
 """

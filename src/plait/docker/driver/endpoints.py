@@ -101,7 +101,7 @@ class _Endpoint:
 class DockerEndpoints:
     """The endpoints of this host's containers, by Docker's ids.
 
-    Without `has_agent` nothing is promised, because the next call may reach another controller.
+    Without an agent nothing is promised, because the next call may reach another controller.
     """
 
     def __init__(
@@ -111,8 +111,6 @@ class DockerEndpoints:
         networks: DockerNetworks,
         starting: StartingContainers,
         roster: Roster,
-        *,
-        has_agent: bool,
     ) -> None:
         self.may_have_leftovers = True
         """Docker's calls may have been lost, and its containers have not been inspected since."""
@@ -121,7 +119,6 @@ class DockerEndpoints:
         self._networks = networks
         self._starting = starting
         self._roster = roster
-        self._has_agent = has_agent
         self._own = site.own
         # While dockerd itself starts, every container is one that returns.
         self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (
@@ -561,14 +558,14 @@ class DockerEndpoints:
         finally:
             new.has_begun.set()
         new.state = _State.ADDRESSED
-        if self._has_agent:  # Otherwise another controller may get the next call.
+        if self._site.has_agent:  # Otherwise another controller may get the next call.
             loop = asyncio.get_running_loop()
             new.expires_at = loop.time() + CREATED_WITHIN_S
             self._expiry = self._expiry or loop.call_at(new.expires_at, self._expire)
         return holder
 
     async def _promise(self, docker: DockerNetwork, new: _Endpoint, spec: PortSpec) -> Promise | None:
-        if not self._has_agent or docker.is_of_swarm or not spec.subnets:
+        if not self._site.has_agent or docker.is_of_swarm or not spec.subnets:
             return None
         if (port := await self._attachments.promise(new.key, docker.project, spec)) is None:
             return None
@@ -599,7 +596,7 @@ class DockerEndpoints:
         self, docker: DockerNetwork, known: _Endpoint, spec: PortSpec, *, mark: str = ""
     ) -> Port:
         # A relay creates its links with the default MTU.
-        known.mtu_bytes = self._attachments.link_mtu(docker.network) if self._has_agent else None
+        known.mtu_bytes = self._attachments.link_mtu(docker.network) if self._site.has_agent else None
         link = Veth(interface=other_end(self._attachments.device_of(known.key)), mtu_bytes=known.mtu_bytes)
         wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
         try:

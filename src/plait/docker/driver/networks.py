@@ -268,7 +268,7 @@ class DockerNetworks:
         await self._own.stored()  # The removal of a former network of this name comes first.
         try:
             # A swarm's network is that of all nodes, and a controller does not run on its hosts' kernels.
-            if not is_of_swarm and self._site.ask_docker is None:
+            if not is_of_swarm and self._site.has_agent:
                 await self._check_versions(request.pools, requested)
             work = partial(self._provide_soon, request=request, requested=requested)
             await self._site.transact(requested.project, work)
@@ -333,7 +333,7 @@ class DockerNetworks:
                 listen=requested.listen,
                 has_docker_gateway=requested.has_docker_gateway,
                 lacks_host_uplink=requested.lacks_host_uplink,
-                earlier_containers=None if self._site.ask_docker is None else (),
+                earlier_containers=None if self._site.has_agent else (),
             )
             if docker.is_of_swarm and provided.is_new:
                 await _leave_reserve(intent, provided.subnets)

@@ -27,8 +27,8 @@ from plait.docker.containers.follower import ContainerFollower
 from plait.docker.containers.identities import Identities, Starting
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
+from plait.docker.containers.without_uplink import ContainersWithoutUplink
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.former_gateway import FormerGateway, GatewayBridge
 from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
     ENDPOINT_INFO,
@@ -105,25 +105,21 @@ def _pool_reply(pool: GivenPool) -> Reply:
 
 
 class DockerPlugin(Part):
-    """Docker's driver for networks and their addresses. Only a host without an agent has a `bridge`."""
+    """Docker's driver for networks and their addresses."""
 
-    def __init__(self, site: Site, attachments: Attachments, bridge: GatewayBridge | None = None) -> None:
+    def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
         self._engine = site.docker_engine()
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
         self._roster = Roster(site, self._reconciler)
-        files = (self._roster.owner_of, self._roster.saved) if bridge is None else ()  # A relay reads them.
+        files = (self._roster.owner_of, self._roster.saved) if site.has_agent else ()  # A relay reads them.
         self._starting = StartingContainers(self._engine, *files)
         self._starting.former_names = self._roster.former_names
         self._identities = Identities(site, self._engine, self._roster.saved)
         self._identities.has_started = lambda: self._starting.has_started
-        self.endpoints = DockerEndpoints(
-            site, attachments, self.networks, self._starting, self._roster, has_agent=bridge is None
-        )
-        self.gateway: FormerGateway | None = None
-        if bridge is not None:
-            self.gateway = FormerGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
+        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
+        self.without_uplink = site.relay and ContainersWithoutUplink(site, site.relay, self.networks)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints, self._starting)
         self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
@@ -138,10 +134,10 @@ class DockerPlugin(Part):
             self._published,
             self._roster,
             self._identities,
-            self.gateway,
+            self.without_uplink,
         )
         self._remove_network = self.networks.remove
-        if site.ask_docker is None:
+        if site.has_agent:
             self.subparts = [adopted := AdoptedNetworks(site, self.networks), self.swarm]
             guard, adopt = self._containers.guard, adopted.handlers()["adopt"]
             self._remove_network = Successors(
@@ -379,11 +375,8 @@ class DockerPlugin(Part):
                     f"a project's first security group needs the store, but {error}"
                 ) from None
         is_withheld = docker.lacks_host_uplink
-        if self.gateway and not is_withheld and (port := await self.endpoints.port(request.endpoint_id)):
-            port = msgspec.structs.replace(port, namespace=request.sandbox_key)
-            is_withheld = await self.gateway.withholds(
-                docker, port, starting, first.groups, request.published
-            )
+        if self.without_uplink is not None and not is_withheld:
+            is_withheld = await self.without_uplink.withholds(docker, starting)
         attached = await self.endpoints.join(
             docker,
             request.endpoint_id,
@@ -427,9 +420,9 @@ class DockerPlugin(Part):
         Docker answers no request while it starts containers after a boot, and a controller has no roster.
         """
         saved = None
-        if self.gateway is not None:
+        if (relay := self._site.relay) is not None:
             with suppress(OSError):
-                saved = await self.gateway.bridge.saved_container(request.sandbox_key)
+                saved = await relay.saved_container(request.sandbox_key)
         if saved is not None:
             return [await self._identities.starting(saved, is_saved=True)]
         return await self._starting.candidates(
@@ -504,8 +497,6 @@ class DockerPlugin(Part):
                     "create the network again without that option",
                 )
             if port is not None and not docker.has_docker_gateway:
-                if self.gateway and docker.external is None:
-                    await self.gateway.check_publishing(port, request.published)
                 await self._published.publish(docker, port, request.published)
         return NOTHING
 

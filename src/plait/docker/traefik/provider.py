@@ -272,7 +272,7 @@ class TraefikProvider(Part):
                     await self._open(place)
         for place in sorted(proxies.keys() - self._listening.keys()):
             fault = partial(UNSERVED, container=proxies[place].name, port=place.number)
-            if self._site.ask_docker is not None:
+            if not self._site.has_agent:
                 faults.append(fault(reason="its host has no agent", remedy="run it on another host"))
                 continue
             try:

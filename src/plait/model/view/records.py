@@ -316,7 +316,7 @@ class EarlierPublications(msgspec.Struct, frozen=True):
 
     ids: frozenset[str] = frozenset()
     is_new_host: bool = False
-    """The host has had the host uplink from its beginning."""
+    """The host has had the host uplink from its beginning. Only version 0.5.0 reads this."""
 
 
 class PeerPorts(msgspec.Struct, frozen=True):

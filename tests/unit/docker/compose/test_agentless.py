@@ -43,13 +43,13 @@ def test_a_project_with_rules_for_its_bridge_stays_without_the_host_uplink(firew
         assert not any("created again" in warning for warning in plan.warnings)
 
 
-def test_an_earlier_controller_gets_the_option_that_it_knows_and_the_project_keeps_it():
+def test_a_project_keeps_the_option_that_an_earlier_move_has_written():
     h1, project = on_bridge()
-    first = h1.plan(project=project, kernel=CLOSED, cluster=replace(h1.cluster(), has_former_gateway=True))
-    h1.take(first.steps)
-    for plan in (first, h1.plan()):
-        assert "plait.gateway: plait" in plan.override
-        assert any("created again" in warning for warning in plan.warnings)
+    h1.take(h1.plan(project=project, kernel=CLOSED).steps)
+    h1.texts = h1.texts._replace(override=h1.texts.override.replace("gateway: none", "gateway: plait"))
+    plan = h1.plan()
+    assert "plait.gateway: plait" in plan.override
+    assert any("created again" in warning for warning in plan.warnings)
 
 
 @pytest.mark.parametrize(("chosen", "is_closed"), [("plait", True), ("docker", False)])

@@ -1,6 +1,6 @@
 """The published ports that are older than their host's host uplink, and that its firewall closes. Pure.
 
-DNAT evades the input chains. So the upgrade of a host without an agent would open each port that all hosts
+DNAT evades the input chains. So `plait host add --replace --docker` would open each port that all hosts
 publish. Such a port waits until the input chains admit it, or until it is published again.
 """
 
