@@ -275,6 +275,8 @@ async def test_nova_is_told_who_asks_by_the_host_alone(place: Place) -> None:
         )
         password = b"POST /openstack/latest/password HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc"
         assert (await raw(place, ALIASES[2], password))[1].endswith(b"\r\n\r\nabc")
+        odd = b"get //a/../%2f%zz{#}?| HTTP/1.1\r\n"
+        assert (await raw(place, ALIASES[2], odd + b"Host: x\r\n\r\n"))[1].startswith(odd)
         assert await read(place, 1, "/latest/meta-data/hostname") == (200, b"vm-1")
         assert states == ["ok"]
 

@@ -18,6 +18,7 @@ UNUSED = (
     r"cluster\.(starting|etcd\.managing|admission\.(admission|joining))",
     r"diagnose\.(status|problems|connection)",
     r"flows\.trace",
+    r"net\.http_client",
     r"docker\.compose\.(?!client|files|project)\w+",
     "api",
     "controller",

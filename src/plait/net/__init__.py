@@ -51,7 +51,7 @@ Sockets and HTTP
     sockets              whether a port of the host is free, and which process uses it
     lent_sockets         borrows another process's sockets, to set their options
     gossip               the UDP and TCP sockets of gossip
-    http_stream          HTTP/1.1 on asyncio streams
+    http_client          the HTTP client for URLs
     http_server          the agent's HTTP server
     unix_http            HTTP on unix sockets, for container engines
 

@@ -13,9 +13,8 @@ from dataclasses import dataclass
 
 import h11
 
-from plait.net.http_stream import HttpStream, TooLong
-
 TEXT = "text/plain; charset=utf-8"
+_PORTION_BYTES = 1 << 16
 _BUSY = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
 
@@ -64,6 +63,43 @@ class HttpLimits:
     """Whether too many connections and slow or malformed requests get a response before they are closed."""
 
 
+class _TooLong(Exception):
+    """A request's body is larger than the limit."""
+
+
+class _Connection:
+    """A client's connection: h11 reads and writes the protocol, this class has the streams."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.protocol = h11.Connection(h11.SERVER)
+        self.writer = writer
+        self._reader = reader
+
+    async def next(self) -> object:
+        """Return the client's next event. Raises ProtocolError, OSError."""
+        while (event := self.protocol.next_event()) is h11.NEED_DATA:
+            self.protocol.receive_data(await self._reader.read(_PORTION_BYTES))
+        return event
+
+    async def body(self, most: int) -> bytes:
+        """Return a request's whole body. Raises _TooLong if it has more than `most` bytes."""
+        body = bytearray()
+        while isinstance(event := await self.next(), h11.Data):
+            body += event.data
+            if len(body) > most:
+                raise _TooLong(f"a request has at most {most} bytes")
+        return bytes(body)
+
+    def send(self, response: HttpResponse, *, is_last: bool = True, method: bytes = b"") -> None:
+        headers = [("Content-Type", response.type), ("Content-Length", str(len(response.body)))]
+        if is_last:
+            headers.append(("Connection", "close"))
+        head = h11.Response(status_code=response.status, headers=[*headers, *response.headers])
+        body = [h11.Data(data=response.body)] if response.body and method != b"HEAD" else []
+        events = head, *body, h11.EndOfMessage()
+        self.writer.write(b"".join(self.protocol.send(event) or b"" for event in events))
+
+
 class HttpServer:
     """Answers requests by `respond`, whose exceptions end the connection.
 
@@ -98,7 +134,7 @@ class HttpServer:
             with suppress(OSError, TimeoutError, asyncio.CancelledError):
                 async with asyncio.timeout(self._limits.connection_s):
                     with suppress(h11.ProtocolError):
-                        await self._converse(HttpStream(h11.SERVER, reader, writer), peer)
+                        await self._converse(_Connection(reader, writer), peer)
                     async with asyncio.timeout(self._limits.response_s):
                         writer.close()
                         await writer.wait_closed()
@@ -120,17 +156,17 @@ class HttpServer:
             of_one is not None and self._of_client[client] >= of_one
         )
 
-    async def _converse(self, stream: HttpStream, peer: str) -> None:
+    async def _converse(self, stream: _Connection, peer: str) -> None:
         """Answer the requests of a connection. Raises OSError, ProtocolError."""
         while (request := await self._receive(stream, peer)) is not None:
             response = await self._respond(request)
-            _send(stream, response, is_last=not self._limits.is_persistent, method=request.method)
+            stream.send(response, is_last=not self._limits.is_persistent, method=request.method)
             if stream.protocol.our_state is not h11.DONE:
                 return
-            await stream.drain()
+            await stream.writer.drain()
             stream.protocol.start_next_cycle()
 
-    async def _receive(self, stream: HttpStream, peer: str) -> HttpRequest | None:
+    async def _receive(self, stream: _Connection, peer: str) -> HttpRequest | None:
         """Return the next request; None if the client has ended, or its request was refused."""
         limits = self._limits
         try:
@@ -140,22 +176,13 @@ class HttpServer:
                     return None
                 body = b"" if limits.body_bytes is None else await stream.body(limits.body_bytes)
             return HttpRequest(head.method, head.target, dict(head.headers), body, peer)
-        except TooLong as error:
-            _send(stream, HttpResponse(413, str(error).encode()))
+        except _TooLong as error:
+            stream.send(HttpResponse(413, str(error).encode()))
             return None
         except TimeoutError:
             refusal = HttpResponse(408, b"the request takes too long")
         except h11.RemoteProtocolError as error:
             refusal = HttpResponse(error.error_status_hint, b"this is no HTTP request that can be answered")
         if limits.explains_refusals:
-            _send(stream, refusal)
+            stream.send(refusal)
         return None
-
-
-def _send(stream: HttpStream, response: HttpResponse, *, is_last: bool = True, method: bytes = b"") -> None:
-    headers = [("Content-Type", response.type), ("Content-Length", str(len(response.body)))]
-    if is_last:
-        headers.append(("Connection", "close"))
-    head = h11.Response(status_code=response.status, headers=[*headers, *response.headers])
-    body = [h11.Data(data=response.body)] if response.body and method != b"HEAD" else []
-    stream.send(head, *body, h11.EndOfMessage())

@@ -9,7 +9,6 @@ from pathlib import Path
 import h11
 
 from plait.net.http_server import HttpLimits, HttpResponse, HttpServer
-from plait.net.http_stream import HttpStream, TooLong
 from plait.net.unix_socket import bound_at, sole_owner
 
 MAX_BODY_BYTES = 1 << 20
@@ -66,70 +65,56 @@ async def listen(
     body: bytes = b"",
     *,
     content_type: str = "application/json",
+    allows_chunks: bool = True,
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the answer to a request in portions: first an empty one, when the answer has begun."""
-    if isinstance(peer, socket.socket):
-        reader, writer = await asyncio.open_unix_connection(sock=peer)
-        path = "the other end"
-    else:
-        reader, writer = await asyncio.open_unix_connection(peer)
-        path = str(peer)
-    try:
-        stream = HttpStream(h11.CLIENT, reader, writer)
-        headers = [("Host", "engine"), ("Connection", "close")]
-        if body:
-            headers += [("Content-Type", content_type), ("Content-Length", str(len(body)))]
-        request = h11.Request(method=method, target=target, headers=headers)
-        stream.send(request, h11.Data(data=body), h11.EndOfMessage())
-        if (head := await stream.response()) is None:
-            raise HttpError(0, f"no answer to {target}")
-        if head.status_code >= 400:
-            raise HttpError(head.status_code, (await stream.body(MAX_BODY_BYTES)).decode(errors="replace"))
+    """Yield the answer to a request in portions: first an empty one, when the answer has begun.
+
+    A portion has at most 32 KiB, and nothing is read ahead. Without `allows_chunks`, the request has no body,
+    and an answer that is cut off looks complete. Raises OSError, HttpError.
+    """
+    loop, protocol = asyncio.get_running_loop(), h11.Connection(h11.CLIENT)
+    connection = peer if isinstance(peer, socket.socket) else socket.socket(socket.AF_UNIX)
+    path = "the other end" if peer is connection else str(peer)
+
+    async def receive() -> object:
+        while (event := protocol.next_event()) is h11.NEED_DATA:
+            protocol.receive_data(await loop.sock_recv(connection, _PORTION_BYTES))
+        return bytes(event.data) if isinstance(event, h11.Data) else event
+
+    with connection:
+        connection.setblocking(False)
+        if peer is not connection:
+            await loop.sock_connect(connection, path)
+        try:
+            request = _request(protocol, method, target, body, content_type)
+            if not allows_chunks:
+                # Only HTTP/1.0 has no chunks, and h11 does not write it.
+                request = f"{method} {target} HTTP/1.0\r\nHost: engine\r\n\r\n".encode()
+            # A server that refuses a large request closes early; its answer has the reason.
+            with suppress(BrokenPipeError):
+                await loop.sock_sendall(connection, request)
+            while isinstance(head := await receive(), h11.InformationalResponse):
+                pass
+            if not isinstance(head, h11.Response):
+                raise HttpError(0, f"no answer to {target}")
+            if head.status_code >= 400:
+                reason = b""
+                while len(reason) < MAX_BODY_BYTES and isinstance(portion := await receive(), bytes):
+                    reason += portion
+                raise HttpError(head.status_code, reason.decode(errors="replace"))
+        except h11.ProtocolError as error:
+            raise HttpError(0, f"what answers at {path} speaks no HTTP: {error}") from None
         yield b""
         try:
-            while isinstance(event := await stream.next(), h11.Data):
-                yield bytes(event.data)
+            while isinstance(portion := await receive(), bytes):
+                yield portion
         except h11.ProtocolError:
             raise HttpError(0, f"the answer from {path} has broken off") from None
-    except TooLong as error:
-        raise HttpError(0, f"the answer to {target} is too long: {error}") from None
-    except h11.ProtocolError as error:
-        raise HttpError(0, f"what answers at {path} speaks no HTTP: {error}") from None
-    finally:
-        writer.close()
-        with suppress(OSError):
-            await writer.wait_closed()
 
 
-async def download(peer: Path, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
-    """As `listen`, for a long answer to a request without a body. A portion has at most 32 KiB.
-
-    Nothing is read ahead. The request is one of HTTP/1.0, so that the answer has no chunks: Docker makes one
-    of each line of a log, and each would cost as much as a whole portion. So a cut answer looks complete.
-    """
-    assert not body
-    loop, protocol = asyncio.get_running_loop(), h11.Connection(h11.CLIENT)
-    request = protocol.send(h11.Request(method=method, target=target, headers=[("Host", "engine")])) or b""
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.setblocking(False)
-        await loop.sock_connect(connection, str(peer))
-        await loop.sock_sendall(connection, request.replace(b" HTTP/1.1\r\n", b" HTTP/1.0\r\n", 1))
-
-        async def receive() -> object:
-            try:
-                while (event := protocol.next_event()) is h11.NEED_DATA:
-                    protocol.receive_data(await loop.sock_recv(connection, _PORTION_BYTES))
-            except h11.ProtocolError as error:
-                raise HttpError(0, f"what answers at {peer} speaks no HTTP: {error}") from None
-            return bytes(event.data) if isinstance(event, h11.Data) else event
-
-        if not isinstance(head := await receive(), h11.Response):
-            raise HttpError(0, f"no answer to {target}")
-        if head.status_code >= 400:
-            reason = b""
-            while len(reason) < _PORTION_BYTES and isinstance(portion := await receive(), bytes):
-                reason += portion
-            raise HttpError(head.status_code, reason.decode(errors="replace"))
-        yield b""
-        while isinstance(portion := await receive(), bytes):
-            yield portion
+def _request(protocol: h11.Connection, method: str, target: str, body: bytes, content_type: str) -> bytes:
+    headers = [("Host", "engine"), ("Connection", "close")]
+    if body:
+        headers += [("Content-Type", content_type), ("Content-Length", str(len(body)))]
+    events = h11.Request(method=method, target=target, headers=headers), h11.Data(body), h11.EndOfMessage()
+    return b"".join(protocol.send(event) or b"" for event in events)

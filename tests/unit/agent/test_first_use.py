@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import grimp
 import pytest
 from tests.support.unused import UNUSED, unused_among
 
@@ -47,6 +48,16 @@ def test_a_default_agent_imports_no_unused_feature(tmp_path: Path) -> None:
     modules = subprocess.check_output([sys.executable, "-c", DEFAULT_AGENT, tmp_path], text=True).split()
     assert "plait.docker.driver.plugin" in modules
     assert unused_among(modules) == []
+
+
+def test_only_the_proxy_to_nova_imports_the_http_library_before_a_request() -> None:
+    """This covers the commands, and the watcher of alerts, which runs on a cluster's first hosts."""
+    graph = grimp.build_graph("plait", include_external_packages=True, cache_dir=None)
+    assert graph.find_modules_that_directly_import("httpx2") == {"plait.net.http_client"}
+    users = graph.find_modules_that_directly_import("plait.net.http_client")
+    assert users == {"plait.features.alerts.webhook", "plait.features.metadata.nova"}
+    program = "import sys, plait.features.alerts.watcher, plait.features.alerts.commands; print(*sys.modules)"
+    assert "httpx2" not in subprocess.check_output([sys.executable, "-c", program], text=True).split()
 
 
 def test_each_name_in_the_list_of_unused_modules_exists() -> None:

@@ -109,3 +109,21 @@ async def test_an_answer_that_ends_early_is_reported_as_broken_off(tmp_path: Pat
     async with await asyncio.start_unix_server(stop, tmp_path / "s"):
         with pytest.raises(HttpError, match="has broken off"):
             await ask(tmp_path / "s", "GET", "/")
+
+
+async def test_a_request_that_is_refused_before_its_end_gets_the_reason(tmp_path: Path) -> None:
+    async with serving(tmp_path / "s", _echo):
+        with pytest.raises(HttpError, match="a request has at most"):
+            await whole(listen(tmp_path / "s", "POST", "/", bytes(4 * MAX_BODY_BYTES)), "/")
+
+
+async def test_an_answer_without_chunks_is_requested_by_http_1_0_and_read_in_portions(tmp_path: Path) -> None:
+    async def stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        request = await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + request + bytes(1 << 20))
+        writer.close()
+
+    async with await asyncio.start_unix_server(stream, tmp_path / "s"):
+        portions = [portion async for portion in listen(tmp_path / "s", "GET", "/log", allows_chunks=False)]
+    assert b"".join(portions) == b"GET /log HTTP/1.0\r\nHost: engine\r\n\r\n" + bytes(1 << 20)
+    assert max(map(len, portions)) <= 1 << 15

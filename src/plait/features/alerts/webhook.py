@@ -13,20 +13,17 @@ from base64 import b64encode
 from collections.abc import Mapping
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
+from importlib import import_module
 from typing import NamedTuple
 from urllib.parse import SplitResult, quote, unquote_to_bytes, urlsplit
 
-import h11
-
 from plait import __version__
 from plait.model.checks import Invalid
-from plait.net.http_stream import HttpStream, TooLong
 
 TIMEOUT_S = 15.0
 MAX_URL = 2000
 MAX_RETRY_AFTER_S = 3600.0
 _BODY_S, _BODY_BYTES = 2.0, 100
-_PORTS = {"http": 80, "https": 443}
 _AS_WRITTEN = "%/?:@!$&'()*+,;=[]"
 
 
@@ -72,20 +69,35 @@ def parse(url: str) -> SplitResult:
 
 async def send(url: str, request: Request) -> None:
     """Return when the receiver has answered with a success. Raises Undelivered."""
+    # An agent without a receiver saves the client's memory. The import takes 0.1 s, so it has a thread.
+    await asyncio.to_thread(import_module, "plait.net.http_client")
+    from plait.net import http_client
+
     try:
-        async with asyncio.timeout(TIMEOUT_S):
-            response = await _exchange(parse(url), request)
+        parts, body = parse(url), b""
+        exchange = http_client.request(
+            request.method,
+            parts._replace(netloc=_authority(parts)),
+            target=_target(parts, request),
+            headers=_headers(parts, request),
+            body=request.body,
+        )
+        async with asyncio.timeout(TIMEOUT_S), exchange as response:
+            if request.refusals:
+                # If the body is long, late or cut off, the status decides.
+                with suppress(OSError, http_client.InvalidResponse):
+                    body = await asyncio.wait_for(response.body(_BODY_BYTES), _BODY_S)
     except Invalid as error:
         raise Undelivered(str(error)) from None
     except OSError as error:
         raise Undelivered(_reason(error)) from None
-    except h11.ProtocolError:
-        response = None
-    if response is None:
-        raise Undelivered("the receiver sends no HTTP response")
-    if not 200 <= response.status_code < 300:
-        pause = dict(response.headers).get(b"retry-after", b"").decode("latin-1")
-        raise Undelivered(f"HTTP status {response.status_code}", retry_after_s(pause, time.time()))
+    except http_client.InvalidResponse:
+        raise Undelivered("the receiver sends no HTTP response") from None
+    if body.strip() in request.refusals:
+        raise UnknownCheck("the receiver does not know this check")
+    if not 200 <= response.status < 300:
+        pause = response.headers.get(b"retry-after", b"").decode("latin-1")
+        raise Undelivered(f"HTTP status {response.status}", retry_after_s(pause, time.time()))
 
 
 def retry_after_s(header: str, now: float) -> float:
@@ -100,43 +112,19 @@ def retry_after_s(header: str, now: float) -> float:
     return min(pause_s, MAX_RETRY_AFTER_S) if pause_s > 0 else 0
 
 
-async def _exchange(url: SplitResult, request: Request) -> h11.Response | None:
-    tls = await asyncio.to_thread(ssl.create_default_context) if url.scheme == "https" else None
-    # Many servers have an IPv6 route that does not work, so both versions are tried (RFC 8305).
-    reader, writer = await asyncio.open_connection(
-        url.hostname, url.port or _PORTS[url.scheme], ssl=tls, happy_eyeballs_delay=0.25
-    )
-    try:
-        stream = HttpStream(h11.CLIENT, reader, writer)
-        stream.send(_head(url, request), h11.Data(request.body), h11.EndOfMessage())
-        response = await stream.response()
-        if response and request.refusals and await _short_body(stream) in request.refusals:
-            raise UnknownCheck("the receiver does not know this check")
-        return response
-    finally:
-        writer.transport.abort()
-
-
-async def _short_body(stream: HttpStream) -> bytes:
-    """Return b"" for a body that is long, late or cut off, because the status then decides."""
-    with suppress(TooLong, OSError, h11.ProtocolError):
-        async with asyncio.timeout(_BODY_S):
-            return (await stream.body(_BODY_BYTES)).strip()
-    return b""
-
-
-def _head(url: SplitResult, request: Request) -> h11.Request:
-    headers = {"Host": _authority(url), "User-Agent": f"Plait/{__version__}", "Connection": "close"}
-    headers |= request.headers
-    if request.body:
-        headers["Content-Length"] = str(len(request.body))
+def _headers(url: SplitResult, request: Request) -> dict[str, str]:
+    headers = {"User-Agent": f"Plait/{__version__}", **request.headers}
     if url.username is not None:
         credentials = unquote_to_bytes(f"{url.username}:{url.password or ''}")
         headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
+    return headers
+
+
+def _target(url: SplitResult, request: Request) -> bytes:
     target = url.path or "/"
     if query := "&".join(filter(None, (url.query, request.query))):
         target += f"?{query}"
-    return h11.Request(method=request.method, target=quote(target, _AS_WRITTEN), headers=[*headers.items()])
+    return quote(target, _AS_WRITTEN).encode()
 
 
 def _authority(url: SplitResult) -> str:

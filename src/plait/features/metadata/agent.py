@@ -217,7 +217,6 @@ class MetadataServer(Part):
 
     async def _respond(self, request: HttpRequest) -> HttpResponse:
         from plait.features.metadata.documents import find
-        from plait.features.metadata.nova import NovaInstance
 
         asker = await self._guests.asking(request.peer)
         if asker is None:
@@ -226,6 +225,8 @@ class MetadataServer(Part):
             return HttpResponse(400, b"ask for a path, like /latest/meta-data/")
         metadata = asker.metadata
         if self._nova is not None and metadata.instance is not None and metadata.tenant is not None:
+            from plait.features.metadata.nova import NovaInstance
+
             instance = NovaInstance(metadata.instance, metadata.tenant, asker.address)
             return await self._nova.ask(request.method, request.target, request.body, instance)
         if request.method not in (b"GET", b"HEAD"):

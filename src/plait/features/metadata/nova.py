@@ -13,12 +13,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from urllib.parse import urlsplit
 
-import h11
 import msgspec
 import structlog
 
+from plait.net import http_client
 from plait.net.http_server import HttpResponse
-from plait.net.http_stream import HttpStream, TooLong
 
 log = structlog.get_logger("plait.metadata")
 
@@ -70,7 +69,7 @@ class Nova:
         except OSError as error:
             self._note(f"{self._url} can't be reached: {error.strerror or error}")
             return HttpResponse(503, b"metadata service can't be reached: try again")
-        except (h11.ProtocolError, TooLong) as error:
+        except http_client.InvalidResponse as error:
             self._note(f"{self._url} sends an invalid response: {error}")
             return HttpResponse(502, b"metadata service gives no proper answer")
         if answer.status == _FORBIDDEN:
@@ -85,46 +84,31 @@ class Nova:
     async def _exchange(
         self, method: bytes, target: bytes, body: bytes, instance: NovaInstance
     ) -> HttpResponse:
-        """Raises OSError, ProtocolError, TooLong."""
-        reader, writer = await self._connect()
-        try:
-            stream = HttpStream(h11.CLIENT, reader, writer)
-            request = h11.Request(method=method, target=target, headers=self._headers(body, instance))
-            stream.send(request, *([h11.Data(data=body)] if body else []), h11.EndOfMessage())
-            if (head := await stream.response()) is None:
-                raise h11.RemoteProtocolError("it closes the connection without a response")
-            type = dict(head.headers).get(b"content-type", b"text/plain").decode("latin-1")
-            return HttpResponse(head.status_code, await stream.body(MAX_ANSWER_BYTES), type)
-        finally:
-            writer.transport.abort()
+        """Raises OSError, InvalidResponse."""
+        async with http_client.request(
+            method.decode(),
+            self._parts,
+            target=target,
+            headers=self._headers(instance),
+            body=body,
+            addresses=await self._addresses(),
+        ) as response:
+            type = response.headers.get(b"content-type", b"text/plain").decode("latin-1")
+            return HttpResponse(response.status, await response.body(MAX_ANSWER_BYTES), type)
 
-    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        is_secure = self._parts.scheme == "https"
-        host, port = self._parts.hostname or "", self._parts.port or (443 if is_secure else 80)
-        look_up = partial(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
+    async def _addresses(self) -> list[str]:
+        look_up = partial(socket.getaddrinfo, self._parts.hostname, None, type=socket.SOCK_STREAM)
         found = await asyncio.get_running_loop().run_in_executor(self._lookups, look_up)
-        for last, (*_, address) in enumerate(found, 1 - len(found)):
-            try:
-                return await asyncio.open_connection(
-                    str(address[0]), port, ssl=is_secure or None, server_hostname=host if is_secure else None
-                )
-            except OSError:
-                if not last:
-                    raise
-        raise OSError(f"{host} has no address")
+        return [str(address[0]) for *_, address in found]
 
-    def _headers(self, body: bytes, instance: NovaInstance) -> list[tuple[str, str]]:
+    def _headers(self, instance: NovaInstance) -> dict[str, str]:
         signature = hmac.new(self._secret, instance.id.encode(), hashlib.sha256).hexdigest()
-        length = [("Content-Length", str(len(body)))] if body else []
-        return [
-            ("Host", self._parts.netloc),
-            ("Connection", "close"),
-            ("X-Instance-ID", instance.id),
-            ("X-Tenant-ID", instance.tenant),
-            ("X-Instance-ID-Signature", signature),
-            ("X-Forwarded-For", instance.address),
-            *length,
-        ]
+        return {
+            "X-Instance-ID": instance.id,
+            "X-Tenant-ID": instance.tenant,
+            "X-Instance-ID-Signature": signature,
+            "X-Forwarded-For": instance.address,
+        }
 
     def _note(self, state: str) -> None:
         """Report a state when it changes."""

@@ -6,7 +6,7 @@ dockerd has the listener open. Source: systemd.socket(5); proc(5), /proc/net/uni
 """
 
 import os
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, suppress
 from pathlib import Path
 
@@ -19,13 +19,11 @@ _LISTENS = "00010000"
 
 
 class EngineSocket:
-    """The socket of this machine's Docker. `send`: `unix_http.listen`, or a function like it."""
+    """The socket of this machine's Docker. `allows_chunks`: see `unix_http.listen`."""
 
-    def __init__(
-        self, path: Path, send: Callable[[Path, str, str, bytes], AsyncGenerator[bytes, None]] = listen
-    ) -> None:
+    def __init__(self, path: Path, *, allows_chunks: bool = True) -> None:
         self._path = path
-        self._transport = send
+        self._allows_chunks = allows_chunks
         self._held: tuple[Path, str] | None = None
         """dockerd's descriptor of the listener, and the target of that link."""
         self._api = VersionedApi(self._send)
@@ -39,7 +37,8 @@ class EngineSocket:
             raise ConnectionRefusedError(
                 f"Docker is stopped, and a connection to {self._path} would start it"
             )
-        async with aclosing(self._transport(self._path, method, target, body)) as portions:
+        portions = listen(self._path, method, target, body, allows_chunks=self._allows_chunks)
+        async with aclosing(portions):
             async for portion in portions:
                 yield portion
 

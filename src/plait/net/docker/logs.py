@@ -11,7 +11,7 @@ import msgspec
 
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.objects import EngineObject
-from plait.net.unix_http import HttpError, download, whole
+from plait.net.unix_http import HttpError, whole
 
 _PING_S = 10.0
 
@@ -28,7 +28,8 @@ class DockerLogs:
     """The logs of the Docker at a socket of this machine. Every method raises `engine.TROUBLE`."""
 
     def __init__(self, path: Path) -> None:
-        self._socket = EngineSocket(path, download)
+        # Docker makes a chunk of each line of a log, and each would cost as much as a whole portion.
+        self._socket = EngineSocket(path, allows_chunks=False)
 
     async def has_tty(self, id: str) -> bool:
         """Whether a container has a terminal. Its log then has no frames."""
@@ -60,7 +61,7 @@ class DockerLogs:
         async with aclosing(self._socket.listen("GET", target)) as portions:
             async for portion in portions:
                 yield portion
-        # The death of dockerd ends a download as the end of the log does.
+        # The death of dockerd ends an answer without chunks as the end of the log does.
         async with asyncio.timeout(_PING_S):
             await whole(self._socket.listen("GET", "/_ping"), "/_ping")
 

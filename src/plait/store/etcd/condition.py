@@ -17,6 +17,7 @@ from plait.store.api import StoreError, StoreUnavailable, StoreUntrusted
 from plait.store.etcd.client import ALARM, MEMBERS, STATUS, EtcdClient
 from plait.store.etcd.errors import FULL, ON_MANAGERS
 from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.wire import http_status
 
 DEFAULT_QUOTA_BYTES = 2 << 30
 """Etcd's own, where none is configured."""
@@ -168,15 +169,19 @@ def _alarm(alarm: pb.AlarmMember) -> str:
 
 
 async def _quota_bytes(member: EtcdClient) -> int | None:
-    """The quota in the member's metrics, for etcd before 3.6; None if they can't be read."""
+    """The quota in the member's metrics, for etcd before 3.6; None if they can't be read.
+
+    The request is that of a health check, because every agent may send it (docs/design/libraries.md).
+    """
     host, _, port = member.addresses[0].rpartition(":")
+    host = host.strip("[]")
     with suppress(OSError, StoreError, ValueError, EOFError, asyncio.LimitOverrunError):
         async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_connection(
-                host.strip("[]"), int(port), ssl=member.tls_context(), limit=_METRICS_BYTES
+                host, int(port), ssl=member.tls_context(), limit=_METRICS_BYTES
             )
             try:
-                writer.write(f"GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
+                writer.write(http_status.encode_request(host, int(port), "/metrics"))
                 await reader.readuntil(_QUOTA)
                 return int(float(await reader.readline()))
             finally:

@@ -2,6 +2,7 @@
 
 import html
 import json
+import logging
 import random
 import socket
 import ssl
@@ -10,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
+import h11
 import pytest
 from tests.support.ports import free_port
 from tests.support.receiver import SECRET, Receiver
@@ -66,7 +68,9 @@ def test_any_text_is_a_url_with_a_valid_request_or_is_refused_without_a_quote() 
         assert 0 <= webhook.retry_after_s(text, 0) <= webhook.MAX_RETRY_AFTER_S
         refusal = ""
         try:
-            webhook._head(webhook.parse(f"https://{text}"), HEARTBEAT)
+            url = webhook.parse(f"https://{text}")
+            headers = {"Host": webhook._authority(url), **webhook._headers(url, HEARTBEAT)}
+            h11.Request(method="GET", target=webhook._target(url, HEARTBEAT), headers=[*headers.items()])
         except Invalid as error:
             refusal = str(error)
         valid += not refusal
@@ -86,6 +90,16 @@ async def test_a_request_has_the_credentials_and_the_query_of_its_url() -> None:
     (request,) = receiver.requests
     assert request.target == f"/{SECRET}?thread_id=1&wait=true"
     assert request.headers["Authorization"] == "Basic bWU6cEBzcw=="
+
+
+async def test_a_url_is_sent_as_written_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG)
+    with Receiver().serving() as receiver:
+        await webhook.send(f"{receiver.url}/../a%2fb//ü?x=[1]|", HEARTBEAT)
+    (request,) = receiver.requests
+    assert request.target == f"/{SECRET}/../a%2fb//%C3%BC?x=[1]%7C"
+    assert sorted(request.headers) == ["Connection", "Host", "User-Agent"]
+    assert SECRET not in caplog.text
 
 
 @pytest.mark.parametrize("status", [302, 429, 500])
