@@ -63,7 +63,7 @@ def test_every_reader_of_a_json_file_checks_its_number_and_is_listed() -> None:
     }
     unchecked = re.compile(r"msgspec\.json\.decode\([^=]*\b(read_bytes|read_text|read_secret)\(")
     # Docker's files have no number of Plait's.
-    of_engines = ["controller.docker.saved_containers", "net.docker.saved", "net.docker.settings"]
+    of_engines = ["controller.docker.saved_containers", "net.docker.saved"]
     readers = [name for name, text in sources.items() if unchecked.search(text)]
     assert sorted(readers) == of_engines, "use formats.decode"
     checking = {name for name, text in sources.items() if re.search(r"\bformats\.(check|decode)", text)}

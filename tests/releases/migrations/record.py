@@ -162,14 +162,51 @@ with Lab.up(f"m{os.getpid()}", hosts=1, outside=True) as lab:
         "ovs_rundir": h1.agent_config()["ovs_rundir"],
     }
 """
+_GUARDED_BRIDGE = """
+from plait.controller.docker.gateway_guard import GatewayGuard
+
+def ip(line):
+    return subprocess.check_output(["ip", *line.split()])
+
+subprocess.run("mount -t tmpfs none /run".split(), check=True)
+ip("link add docker_gwbridge up type bridge")
+for number, name in enumerate(("web", "chosen", "task"), 2):
+    ip(f"netns add {name}")
+    ip(f"link add p{name} up type veth peer eth0 netns {name}")
+    ip(f"link add {name} up master docker_gwbridge type veth peer eth1 netns {name}")
+    ip(f"-netns {name} address add 172.18.0.{number}/16 dev eth1")
+    ip(f"-netns {name} link set eth1 up")
+guard = GatewayGuard()
+guard.exempt("pchosen")
+guard.guard("pweb", ())
+recorded = json.loads(ip("-json link show type veth"))
+"""
+_HOST_WITHOUT_AGENT = """
+from plait.lab.engine import start_engines
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.store import keys
+
+with Lab.up(f"m{os.getpid()}", hosts=1, provider=True) as lab:
+    lab.enable_host_uplink()
+    lab.pool.start("h1", docker=True)
+    docker = start_engines([lab.host("h1")])["h1"].docker
+    docker(*"network create --driver plait --ipam-driver plait -o plait.network=web web".split())
+    docker(*"run --detach --stop-signal=KILL --name app --network web lab sleep 999".split())
+    wait_until(lambda: lab.frontend.run(lambda intent: intent.ports.list())[0].workload, "it is named")
+    stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
+    recorded = {key: item.value.decode() for key, item in stored.items()}
+"""
 SCRIPTS = {
     "container-and-tap-784d506": _CONTAINER_AND_TAP,
     "etcd-drop-in-6ca11d40": _ETCD_DROP_IN,
     "etcd-unit-b61fbb31": _ETCD_UNIT,
     "forwarding-b61fbb31": _FORWARDING,
     "api-certificate-65159631": _API_CERTIFICATE,
+    "host-without-agent-65159631": _HOST_WITHOUT_AGENT,
     "journal-65159631": _JOURNAL,
     "disabled-container-1aa4a6bc": _DISABLED_CONTAINER,
+    "guarded-bridge-1aa4a6bc": _GUARDED_BRIDGE,
     "held-ports-1aa4a6bc": _HELD_PORTS,
     "virtual-ip-1aa4a6bc": _VIRTUAL_IP,
 }
@@ -187,10 +224,10 @@ def recorded(name: str) -> Any:
 
 
 def record(name: str, scratch: Path) -> bytes:
-    """Run a script in a network and with a host name of its own."""
+    """Run a script with a network, mounts and a host name of its own."""
     env = os.environ | {"PYTHONPATH": str(unpack(name.rpartition("-")[2], scratch))}
     command = [sys.executable, "-c", _FRAME.format(script=SCRIPTS[name]), str(RELEASES)]
-    subprocess.run(["unshare", "--net", "--uts", *command], env=env, cwd=scratch, check=True)
+    subprocess.run(["unshare", "--net", "--uts", "--mount", *command], env=env, cwd=scratch, check=True)
     return gzip.compress((scratch / "recorded").read_bytes(), mtime=0)
 
 

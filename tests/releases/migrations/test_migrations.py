@@ -15,12 +15,13 @@ import pytest
 from msgspec.structs import replace
 from tests.releases.migrations.record import RELEASES, recorded
 from tests.releases.readings import replica, unpacked
+from tests.unit.agent.scene import running
 from tests.unit.agent.test_hidden_targets import PRIVATE, SHOP, firewall, judged  # noqa: F401
 from tests.unit.cluster.test_membership import written
 from tests.unit.docker.server import on_server
 from tests.unit.docker.test_placement import of_service
 from tests.unit.docker.test_plugin import call_plugin, plugin  # noqa: F401
-from tests.unit.frontends.sites import site_of
+from tests.unit.frontends.sites import Relay, site_of
 
 from plait import migrations
 from plait.agent.engine import Engine
@@ -35,12 +36,14 @@ from plait.cluster import files as cluster_files
 from plait.cluster import services
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
+from plait.docker.containers.without_uplink import ContainersWithoutUplink
+from plait.docker.driver.networks import DockerNetworks
 from plait.features.alerts.model import JournalRecord
 from plait.frontends.attachments import Attachments
 from plait.intent import Intent, audit
 from plait.intent.restrictions import NamedRestrictions
 from plait.intent.services.declarations import is_declared
-from plait.migrations import etcd_unit, restrictions
+from plait.migrations import etcd_unit, gateway_bridge, restrictions
 from plait.migrations.virtual_ips import EarlierVirtualIps
 from plait.model import codec
 from plait.model.applications import Application, ApplicationService, DataMount
@@ -230,6 +233,35 @@ async def test_ports_are_found_by_dockers_endpoint_in_their_host_name(site: Site
     for _ in range(2):
         assert await call_plugin(plugin, "NetworkDriver.DeleteEndpoint", endpoint) == {}
         assert [port.name for port in await Intent(site.store).ports.list()] == ["vm"]
+
+
+# -- at a host without an agent
+
+
+def test_gateway_bridge_loses_the_containers_that_a_relay_has_guarded(monkeypatch) -> None:
+    states, veths = {}, []
+    for link in recorded("guarded-bridge-1aa4a6bc"):
+        group = 0 if link["group"] == "default" else int(link["group"])
+        bridge, alias = link.get("master", ""), link.get("ifalias", "")
+        veths.append(links.Veth(link["ifname"], link["link_netnsid"], bridge, group, alias))
+    monkeypatch.setattr(links, "veths", lambda: veths)
+    monkeypatch.setattr(links, "set_state", lambda device, is_up: states.update({device: is_up}))
+    for _ in range(2):
+        gateway_bridge.detach_containers()
+        assert states == {"web": False}
+
+
+async def test_host_uplink_stays_closed_to_the_ports_that_are_older() -> None:
+    store = await store_with(recorded("host-without-agent-65159631"))
+    site = site_of(Config(host="h1"), store)
+    containers = ContainersWithoutUplink(site, Relay(), DockerNetworks(site))
+    async with running(site.own.run()):
+        await site.own.loaded()
+        await containers.close_ports()
+        assert (await Intent(store).ports.get("app")).lacks_host_uplink
+        before = (await store.snapshot(keys.BOUND)).items, (await store.snapshot(keys.DOCKER)).items
+        await containers.close_ports()
+        assert ((await store.snapshot(keys.BOUND)).items, (await store.snapshot(keys.DOCKER)).items) == before
 
 
 # -- at the package's upgrade
