@@ -25,6 +25,7 @@ from plait.cluster.pki import inventory, reporting
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
+from plait.model.messages import socket_text
 from plait.net.notify import Notifier
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
 from plait.operations.operation import Context
@@ -68,8 +69,8 @@ async def serve(
         if listener is not None:
             port = stack.enter_context(_tcp_socket(listener))
             servers[port] = _Server(api.app(None), listener.tls)
-            host = f"[{listener.host}]" if ":" in listener.host else listener.host
-            where["url"] = f"{'https' if listener.tls else 'http'}://{host}:{port.getsockname()[1]}"
+            at = socket_text(listener.host, port.getsockname()[1])
+            where["url"] = f"{'https' if listener.tls else 'http'}://{at}"
             where["certificate"] = str(listener.certificate.for_clients if listener.certificate else "none")
             name, certificate = str(port.getsockname()[1]), listener.certificate
         serving = asyncio.gather(*(server.serve([bound]) for bound, server in servers.items()))

@@ -63,7 +63,7 @@ from plait.model.policy import Protocol
 from plait.model.recent import memo
 from plait.model.routers import Router
 from plait.model.services import ANY_PORT, Backend, BackendHealth, Service, ServicePort, passed_over
-from plait.model.topology import span
+from plait.model.topology import host_prefix, span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, goto, group, instructions, nat
@@ -520,5 +520,5 @@ def _backend_routers(lens: Lens, service: Service) -> dict[str, Router]:
                 by_prefix.setdefault(route.prefix, router)
     for address in (address for backend in backends if backend.port is None for address in backend.ips):
         if (router := address_backends.router_for(lens, service, address)) is not None:
-            by_prefix[f"{address}/{span(address).bits}"] = router
+            by_prefix[host_prefix(address)] = router
     return by_prefix

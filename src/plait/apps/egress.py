@@ -28,9 +28,10 @@ from plait.flows.tables.routing import RouteTable
 from plait.flows.tables.snat import ExitNewTable, OutsideTable
 from plait.model.entities import Network
 from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
-from plait.model.routers import Router, StaticRoute
+from plait.model.routers import Router
 from plait.model.topology import Route, span
 from plait.model.view.lens import Lens
+from plait.model.view.packet_path import external_routes
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
@@ -56,7 +57,7 @@ def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)
     if router is None or external is None or lens.uplink(external) is None:
         return
-    for static in _external_static_routes(lens, router, external):
+    for static in external_routes(router, lens.subnets(external.id)):
         destination = span(static.destination)
         to_destination = match(
             **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(static.destination, "dst")
@@ -65,16 +66,6 @@ def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield OutsideTable.PREFIX.at(destination.bits).flow(
             to_destination, instructions(apply(set_next_hop(next_hop)), goto(Table.UPLINK))
         )
-
-
-def _external_static_routes(lens: Lens, router: Router, external: Network) -> Iterator[StaticRoute]:
-    """Yield the router's static routes that have a single next hop, which is on the external network."""
-    external_prefixes = [span(subnet.prefix) for subnet in lens.subnets(external.id)]
-    for static in router.routes:
-        if len(static.next_hops) == 1 and any(
-            prefix.covers(span(static.next_hops[0])) for prefix in external_prefixes
-        ):
-            yield static
 
 
 def local_uplink(lens: Lens, network: str) -> LocalUplink | None:
@@ -103,7 +94,7 @@ def egress_route_flows(
     in_router = ROUTER.is_(router.vni)
     to_exit = instructions(apply(_egress_actions(lens, router, external, largest_bytes)), goto(Table.EXIT))
     on_link = [subnet.prefix for subnet in lens.subnets(external.id)]
-    static_prefixes = [static.destination for static in _external_static_routes(lens, router, external)]
+    static_prefixes = [static.destination for static in external_routes(router, lens.subnets(external.id))]
     for prefix in {*_DEFAULT_ROUTES.values(), *on_link, *static_prefixes}:
         if prefix not in routed_prefixes:
             # Routed packets that other hosts tunnel to this host are for endpoints, never for egress.

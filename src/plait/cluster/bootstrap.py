@@ -21,9 +21,10 @@ from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings, host_of_user
 from plait.model.mesh import endpoint_text
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, KeyAt, Put, Store
+from plait.store.api import ABSENT, KeyAt, Put, Store
 from plait.store.etcd.admin import ROOT, EtcdAdmin
 from plait.store.open import split_url
+from plait.store.reads import portions
 
 JOIN_WITHIN_S = 7 * 86400.0
 """How long the hosts of a cluster that is taken over count as alive before they have joined."""
@@ -152,8 +153,8 @@ async def keep_hosts_alive(store: Store) -> None:
     """Give the live hosts a long lease, because they keep forwarding but can't renew it until they join."""
     lease = await store.grant(JOIN_WITHIN_S)
     records = [Put(key, item.value, lease) for key, item in (await store.snapshot(keys.HOSTS)).items.items()]
-    for first in range(0, len(records), MAX_COMMIT_OPS):
-        await store.commit([], records[first : first + MAX_COMMIT_OPS])
+    for portion in portions(records):
+        await store.commit([], portion)
 
 
 async def admit_first(admin: EtcdAdmin, user: str) -> None:

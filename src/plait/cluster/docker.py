@@ -10,6 +10,7 @@ Source: dockerd(8), "Configuration reload behavior".
 
 import asyncio
 import json
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -250,41 +251,31 @@ def keeps_resolver() -> bool:
 
 
 def setup_steps(say: Say) -> list[Step]:
-    """Return the step of `init` and `join` if Docker needs it. A failure is reported but not fatal."""
-
-    async def work() -> None:
-        try:
-            left = await asyncio.to_thread(set_up)
-        except MachineError as error:
-            left = f"{error}, then run 'plait docker setup'"
-        if left:
-            say(f"to do: {left}")
-
-    step = Step(
-        "add Plait's resolver to Docker's DNS servers, and restart Docker if no container runs",
-        lambda: False,
-        work,
-    )
+    """Return the step of `init` and `join` if Docker needs it."""
+    step = _optional_step("add Plait's resolver to Docker's DNS servers", set_up, "plait docker setup", say)
     return [step] if is_installed() and needs_setup() else []
 
 
 def undo_steps(say: Say) -> list[Step]:
-    """Return the step of `leave` if Docker uses Plait's resolver. A failure is reported but not fatal."""
+    """Return the step of `leave` if Docker uses Plait's resolver."""
+    step = _optional_step(
+        "remove Plait's resolver from Docker's DNS servers", undo, "plait docker setup --undo", say
+    )
+    return [step] if Configuration().may_have_resolver() else []
+
+
+def _optional_step(text: str, change: Callable[[], str | None], command: str, say: Say) -> Step:
+    """Return a step whose failure is not fatal: it is reported, with the `command` that repeats the step."""
 
     async def work() -> None:
         try:
-            left = await asyncio.to_thread(undo)
+            left = await asyncio.to_thread(change)
         except MachineError as error:
-            left = f"{error}, then run 'plait docker setup --undo'"
+            left = f"{error}, then run '{command}'"
         if left:
             say(f"to do: {left}")
 
-    step = Step(
-        "remove Plait's resolver from Docker's DNS servers, and restart Docker if no container runs",
-        lambda: False,
-        work,
-    )
-    return [step] if Configuration().may_have_resolver() else []
+    return Step(f"{text}, and restart Docker if no container runs", lambda: False, work)
 
 
 def _restart_if_idle() -> str | None:

@@ -31,6 +31,7 @@ from plait.flows.tracker import Ends
 from plait.intent.lookup.stored_view import Stored
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.messages import socket_text
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.model.services import Service
 from plait.model.view.packet_path import FirstHop, PacketPath
@@ -121,11 +122,7 @@ def _ends_text(ends: Ends) -> str:
     source, target = version(ends.source), version(ends.target)
     if not ends.source_port and not ends.target_port:
         return f"{source} to {target}"
-    return f"{_socket_text(str(source), ends.source_port)} to {_socket_text(str(target), ends.target_port)}"
-
-
-def _socket_text(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+    return f"{socket_text(str(source), ends.source_port)} to {socket_text(str(target), ends.target_port)}"
 
 
 def _explain_route(leg: Leg, flow: Flow, owner: Key, stored: Stored) -> Remark:

@@ -11,7 +11,7 @@ from plait.model.view.records import LAST_OFPORT
 
 LAST_PORT = LAST_OFPORT
 _NAT_ZONE_BASE = 0x4000
-FIRST_SHARED_ZONE, LAST_SHARED_ZONE = 0x8000, 0xFFFF
+FIRST_SHARED_ZONE = 0x8000
 SPARE_ZONES = range(0x2000, 0x4000)
 """The conntrack zones that other programs on the host may use. They belong to the highest OpenFlow port
 numbers, which few hosts reach."""

@@ -54,6 +54,11 @@ def first_of(texts: Sequence[str], most: int) -> list[str]:
     return list(texts) if len(texts) <= most else [*texts[: most - 1], f"and {len(texts) - most + 1} more"]
 
 
+def socket_text(host: str, port: int | str) -> str:
+    """Return an address or a name with its port, like `10.0.0.5:80` or `[fd00::5]:80`."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 class PlaitError(Exception):
     """An error that a user can fix. `problem` may be a whole `Message`."""
 

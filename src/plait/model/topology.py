@@ -75,6 +75,11 @@ def span(prefix: str) -> Span:
     return Span(network.version, int(network.network_address), network.prefixlen)
 
 
+def host_prefix(address: str) -> str:
+    """Return the prefix that is this address alone."""
+    return f"{address}/128" if ":" in address else f"{address}/32"
+
+
 _EVERYTHING = (Span(4, 0, 0), Span(6, 0, 0))
 _Path = tuple[tuple[str, Span], ...]
 """The routers that a packet has passed, each with the prefix of the route that it took there."""
@@ -189,10 +194,6 @@ class Topology:
         return {
             each.out_by for each in routes if each.out_by and span(each.prefix).version == interface.version
         }
-
-    def networks(self) -> frozenset[str]:
-        """Return every network that a router is on."""
-        return frozenset(self._of_network)
 
     def joined(self, network: str) -> frozenset[str]:
         """Return the network itself, and all networks that exchange packets with it through routers."""

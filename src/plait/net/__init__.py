@@ -14,6 +14,7 @@ Network devices and namespaces
     link_notices         hides the set-up of these pairs from sockets that follow links
     endpoint_mtu         the MTU of running endpoints
     offloads             a device's offloads, as ethtool sets them
+    sysctl               the kernel's network settings
     packet_sizes         a device's GSO and GRO limits
     isolation            isolates endpoints' devices from the host's kernel
     wireguard            WireGuard devices

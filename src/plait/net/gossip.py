@@ -10,6 +10,7 @@ import socket
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 
+from plait.model.messages import socket_text
 from plait.wire.gossip.encryption import (
     KEY_BYTES,
     OVERHEAD_BYTES,
@@ -67,7 +68,7 @@ class GossipSockets(asyncio.DatagramProtocol):
                     raise
                 continue
             self._server = server
-            self.address = joined(host, number)
+            self.address = socket_text(host, number)
             carrier = self._datagrams.get_extra_info("socket")
             for buffer in (socket.SO_RCVBUF, socket.SO_SNDBUF):
                 # The kernel may give less. A burst that is lost costs one comparison.
@@ -110,7 +111,7 @@ class GossipSockets(asyncio.DatagramProtocol):
     # -- in
 
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-        self._open(data, joined(*addr[:2]))
+        self._open(data, socket_text(*addr[:2]))
 
     def error_received(self, exc: Exception) -> None:
         """Ignore an ICMP error, because the other host's silence shows the same."""
@@ -124,7 +125,7 @@ class GossipSockets(asyncio.DatagramProtocol):
             self._receive(packet, address)
 
     async def _receive_stream(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        peer = joined(*writer.get_extra_info("peername")[:2])
+        peer = socket_text(*writer.get_extra_info("peername")[:2])
         self._incoming += 1
         try:
             if self._incoming <= MAX_STREAMS:
@@ -145,7 +146,7 @@ class GossipSockets(asyncio.DatagramProtocol):
             return
         address = self._seal.open(first).decode(errors="replace")
         if self.is_doubted(source := split(peer)[0]):
-            address = joined(source, split(self.address)[1])
+            address = socket_text(source, split(self.address)[1])
         while (frame := await _frame(reader, MAX_FRAME_BYTES)) is not None:
             self._open(frame, address)
             # A frame may take much work: let other tasks run in between.
@@ -188,11 +189,6 @@ async def _frame(reader: asyncio.StreamReader, most_bytes: int) -> bytes | None:
     if not OVERHEAD_BYTES <= length <= most_bytes:
         raise Undecryptable(Refused.SHORT)
     return await reader.readexactly(length)
-
-
-def joined(host: str, port: int) -> str:
-    """Return an address as text: `172.16.0.1:7947`, `[fd00::1]:7947`."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split(address: str) -> tuple[str, int]:

@@ -18,7 +18,6 @@ import socket
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 
 from plait.flows.alias import (
     ALIASES_V4,
@@ -28,13 +27,13 @@ from plait.flows.alias import (
     SERVICES_MAC,
     SERVICES_MTU_BYTES,
 )
+from plait.net import links, sysctl
 from plait.net.namespaces import NamespaceUnusable, exists, inside, make, run
 from plait.net.offloads import checksum_offload_off
 
 INNER = "eth0"
 """The veth's end in the namespace."""
 
-_SYSCTL = Path("/proc/sys/net")
 _SIOCGIFFLAGS = 0x8913
 _UP, _LOOPBACK, _NOARP = 0x1, 0x8, 0x80
 _IP_MTU, _IPV6_MTU = 14, 24  # ip(7), ipv6(7): of the route that a connected socket takes
@@ -108,13 +107,13 @@ def ensure(place: Place) -> bool:
 
 def _is_joined(place: Place) -> bool:
     """Whether both names exist: the two ends of a veth are removed together."""
-    return _has_device(place.device) and inside(place.namespace, lambda: _has_device(INNER))
+    return links.exists(place.device) and inside(place.namespace, lambda: links.exists(INNER))
 
 
 def _join(place: Place) -> None:
-    if _has_device(place.device):
+    if links.exists(place.device):
         run("ip", "link", "del", place.device)
-    if inside(place.namespace, lambda: _has_device(INNER)):
+    if inside(place.namespace, lambda: links.exists(INNER)):
         run("ip", "-n", place.namespace, "link", "del", INNER)
     inner = f"peer name {INNER} netns {place.namespace} address {SERVICES_MAC} mtu {SERVICES_MTU_BYTES}"
     # It is promiscuous for the reason in `links.veth_request`.
@@ -123,9 +122,7 @@ def _join(place: Place) -> None:
 
 def _set_up(place: Place) -> None:
     # With an address of its own on the device, the host itself would send packets to endpoints.
-    unspoken = _SYSCTL / "ipv6/conf" / place.device / "disable_ipv6"
-    if unspoken.exists():
-        unspoken.write_text("1")
+    sysctl.write({f"ipv6/conf/{place.device}/disable_ipv6": "1"})
     checksum_offload_off(place.device)
     run("ip", "link", "set", place.device, "arp", "off", "up")
     into = ("ip", "-n", place.namespace)
@@ -152,10 +149,7 @@ def _set_up(place: Place) -> None:
 
 def _write_settings() -> None:
     checksum_offload_off(INNER)
-    for setting, value in _SETTINGS.items():
-        path = _SYSCTL / setting
-        if path.exists():
-            path.write_text(value)
+    sysctl.write(_SETTINGS)
 
 
 def _faults(place: Place) -> list[str]:
@@ -177,7 +171,7 @@ def _faults_inside() -> Iterator[str]:
     for device in ("lo", INNER):
         yield from _faults_of_device(device)
     for setting, value in _SETTINGS.items():
-        path = _SYSCTL / setting
+        path = sysctl.NET / setting
         if path.exists() and path.read_text().split() != value.split():
             yield f"{setting} is not {value}"
     if _has_v6() and not _takes_link_local():
@@ -216,12 +210,4 @@ def _mtu_bytes(family: int, source: str, destination: str, option: tuple[int, in
 
 
 def _has_v6() -> bool:
-    return (_SYSCTL / "ipv6").exists()
-
-
-def _has_device(name: str) -> bool:
-    try:
-        socket.if_nametoindex(name)
-    except OSError:
-        return False
-    return True
+    return (sysctl.NET / "ipv6").exists()

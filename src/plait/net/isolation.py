@@ -11,9 +11,8 @@ Source: ip-sysctl (Documentation/networking/ip-sysctl.rst of the kernel).
 import os
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
 
-_SYSCTL = Path("/proc/sys/net")
+from plait.net import sysctl
 
 SEALS = {"ipv4/conf/{}/rp_filter": "1", "ipv4/conf/{}/arp_ignore": "8", "ipv6/conf/{}/disable_ipv6": "1"}
 """Settings of a device, below net/; the name of the device stands for the braces."""
@@ -23,7 +22,7 @@ def is_sealed(device: str) -> bool:
     """Whether a device has all settings that this kernel knows. Raises OSError."""
     for setting, value in SEALS.items():
         with suppress(FileNotFoundError):
-            if _read(f"{_SYSCTL}/{setting.format(device)}") != value.encode():
+            if _read(f"{sysctl.NET}/{setting.format(device)}") != value.encode():
                 return False
     return True
 
@@ -37,7 +36,7 @@ def seal(devices: Iterable[str]) -> dict[str, str]:
     open_devices: dict[str, str] = {}
     for device in devices:
         for setting, value in SEALS.items():
-            path = f"{_SYSCTL}/{setting.format(device)}"
+            path = f"{sysctl.NET}/{setting.format(device)}"
             try:
                 _set(path, value.encode())
             except FileNotFoundError:

@@ -22,6 +22,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from plait.net import sysctl
 from plait.net.isolation import seal
 from plait.net.namespaces import inside
 from plait.net.netlink import own_address
@@ -67,7 +68,6 @@ _TUN = "/dev/net/tun"
 _TUNSETIFF, _TUNSETPERSIST, _TUNSETOWNER = 0x400454CA, 0x400454CB, 0x400454CC
 _IFF_TAP, _IFF_NO_PI = 0x2, 0x1000
 
-_SYSCTL = Path("/proc/sys/net/ipv6/conf")
 _SETTINGS = {"accept_ra": "0", "autoconf": "0", "accept_dad": "0", "router_solicitations": "0"}
 """For an interface with configured addresses: it neither looks for others nor checks for duplicates."""
 
@@ -547,10 +547,7 @@ def set_alias(device: str, alias: str) -> None:
 
 def _set_up(interface: str, end: End, if_routed: int, metric: int) -> None:
     has_v6 = any(":" in address for address in end.addresses)
-    for setting, value in {**_SETTINGS, **({"disable_ipv6": "0"} if has_v6 else {})}.items():
-        path = _SYSCTL / interface / setting
-        if path.exists():
-            path.write_text(value)
+    sysctl.write({**_SETTINGS, **({"disable_ipv6": "0"} if has_v6 else {})}, below=f"ipv6/conf/{interface}")
     index = socket.if_nametoindex(interface)
     wanted = b""
     if mac(interface) != end.mac.lower():

@@ -21,10 +21,6 @@ class Notifier:
         """Report readiness, so that dependent units start. May be repeated with another status."""
         self._send("READY=1", status)
 
-    def status(self, status: str) -> None:
-        """One line for `systemctl status`."""
-        self._send("", status)
-
     def waiting(self, status: str) -> None:
         """Send a heartbeat with a status, from outside of the event loop."""
         self._send("WATCHDOG=1", status)
@@ -41,7 +37,7 @@ class Notifier:
     def _send(self, state: str, status: str) -> None:
         if self._address is None:
             return
-        lines = [state] if state else []
+        lines = [state]
         if status:
             lines.append("STATUS=" + " ".join(status.split()))
         try:
@@ -52,7 +48,7 @@ class Notifier:
         except OSError as error:
             log.warning(
                 "systemd can't be notified, going on",
-                state=state or "STATUS",
+                state=state,
                 reason=error.strerror or str(error),
             )
 

@@ -124,7 +124,7 @@ def _fitting(lease: Lease, everything: bytes, message: Message, largest_bytes: i
         return everything + client_id
     has_lease = everything is lease.offered
     asked = message.options.get(Option.PARAMETERS, b"")
-    return client_id + b"".join(_as_far_as(room, _weighed(lease, asked, has_lease=has_lease)))
+    return client_id + b"".join(options_that_fit(room, _weighed(lease, asked, has_lease=has_lease)))
 
 
 def _weighed(lease: Lease, asked: bytes, *, has_lease: bool) -> Iterable[bytes]:
@@ -137,7 +137,8 @@ def _weighed(lease: Lease, asked: bytes, *, has_lease: bool) -> Iterable[bytes]:
             yield encode_option(code, value)
 
 
-def _as_far_as(room: int, options: Iterable[bytes]) -> Iterable[bytes]:
+def options_that_fit(room: int, options: Iterable[bytes]) -> Iterable[bytes]:
+    """Yield the options that fit into `room` bytes. The most important one must come first."""
     for option in options:
         if len(option) <= room:
             room -= len(option)

@@ -13,11 +13,12 @@ address is answered whichever server it names, because Plait has replaced the se
 """
 
 import ipaddress
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 import msgspec
 
 from plait.protocols.assignment import Assignment
+from plait.protocols.dhcp import options_that_fit
 from plait.wire.datagram import Datagram, encode_datagram
 from plait.wire.dhcpv6 import (
     CLIENT_PORT,
@@ -72,22 +73,13 @@ def answer(assignment: Assignment, message: Message, *, mac: bytes, source: byte
     options = [encode_option(Option.SERVER_ID, assignment.duid), *inner]
     if message.client_id is not None:
         options.insert(0, encode_option(Option.CLIENT_ID, message.client_id))
-    payload = encode_message(kind, message.xid, _fitting(options))
+    payload = encode_message(kind, message.xid, options_that_fit(MAX_MESSAGE_BYTES - 4, options))
     frame = encode_datagram(
         Datagram(assignment.server_mac, mac, assignment.server, source, SERVER_PORT, CLIENT_PORT, payload)
     )
     return Dhcpv6Outcome(
         frame, _own_addresses(assignment, message) if message.kind == Dhcpv6MessageType.DECLINE else ()
     )
-
-
-def _fitting(options: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the options that fit, the most important first."""
-    room = MAX_MESSAGE_BYTES - 4
-    for option in options:
-        if len(option) <= room:
-            room -= len(option)
-            yield option
 
 
 def _is_valid(assignment: Assignment, message: Message) -> bool:

@@ -40,6 +40,7 @@ from plait.store.api import (
     StoreDenied,
     StoreError,
 )
+from plait.store.reads import portions
 
 _ENDPOINTS_PER_COMMIT = MAX_COMMIT_OPS // 2
 _ATTEMPTS = 5
@@ -104,7 +105,7 @@ class WatchReach:
         own = require_own(self.host, endpoints)
         self._refuse_in_outage()
         wanted = {(endpoint.network, endpoint.port): endpoint for endpoint in own}
-        for portion in _portions((place, codec.encode(wanted[place])) for place in sorted(wanted)):
+        for portion in _by_commit((place, codec.encode(wanted[place])) for place in sorted(wanted)):
             await self._within_rights(partial(self._announce, portion))
 
     async def withdraw(self, *endpoints: Endpoint) -> None:
@@ -121,7 +122,7 @@ class WatchReach:
             index = await self._store.snapshot(prefix)
             own = {_place(key.removeprefix(prefix)): item for key, item in index.items.items()}
             found = {place: self._decode(place, item) for place, item in own.items() if item.value}
-            for chunk in _chunks([place for place in own if place not in found], MAX_COMMIT_OPS):
+            for chunk in portions([place for place in own if place not in found], MAX_COMMIT_OPS):
                 named = {place: keys.reach(*place, self.host) for place in chunk}
                 items = (await self._store.get(list(named.values()))).items
                 found.update((place, self._decode(place, items.get(key))) for place, key in named.items())
@@ -173,7 +174,7 @@ class WatchReach:
         )
 
     async def _withdraw(self, places: Sequence[Place], layout: _Layout) -> None:
-        for chunk in _chunks(places, _ENDPOINTS_PER_COMMIT):
+        for chunk in portions(places, _ENDPOINTS_PER_COMMIT):
             writes = [Delete(put.key) for place in chunk for put in layout(self.host, place, b"")]
             await self._store.commit([], writes)
 
@@ -198,7 +199,7 @@ def _place(rest: str) -> Place:
     return network, port
 
 
-def _portions(records: Iterable[tuple[Place, bytes]]) -> Iterator[dict[Place, bytes]]:
+def _by_commit(records: Iterable[tuple[Place, bytes]]) -> Iterator[dict[Place, bytes]]:
     """Yield portions of records that fit into one commit, leaving space for their keys."""
     portion: dict[Place, bytes] = {}
     size = 0
@@ -210,7 +211,3 @@ def _portions(records: Iterable[tuple[Place, bytes]]) -> Iterator[dict[Place, by
         size += len(value)
     if portion:
         yield portion
-
-
-def _chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    return (items[start : start + size] for start in range(0, len(items), size))

@@ -15,6 +15,7 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from plait.input_file import load_authorities, load_key_pair, read_text
+from plait.model.messages import socket_text
 from plait.store.api import StoreError
 from plait.store.open import TLS_SUFFIX, options_of, split_url
 
@@ -36,7 +37,7 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return socket_text(self.host, self.port)
 
 
 class Tls(msgspec.Struct, frozen=True):

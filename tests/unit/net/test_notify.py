@@ -29,10 +29,14 @@ def test_each_state_is_one_datagram(systemd: tuple[socket.socket, str]) -> None:
     listening, name = systemd
     notifier = Notifier({"NOTIFY_SOCKET": name})
     notifier.ready("12 flows,\n3 ports")
-    notifier.status("waiting for the store")
+    notifier.waiting("waiting for the store")
     notifier.stopping()
     received = [listening.recv(1000) for _ in range(3)]
-    assert received == [b"READY=1\nSTATUS=12 flows, 3 ports", b"STATUS=waiting for the store", b"STOPPING=1"]
+    assert received == [
+        b"READY=1\nSTATUS=12 flows, 3 ports",
+        b"WATCHDOG=1\nSTATUS=waiting for the store",
+        b"STOPPING=1",
+    ]
 
 
 async def test_signs_of_life_come_when_they_are_asked_for(systemd: tuple[socket.socket, str]) -> None:

@@ -22,6 +22,7 @@ from plait.apps.host_services import aliases
 from plait.flows.alias import check_source, external_check_alias
 from plait.flows.matches import version_of
 from plait.model.host_address import checked_from
+from plait.model.messages import socket_text
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -57,7 +58,7 @@ class HealthProbe(msgspec.Struct, frozen=True):
     @property
     def at(self) -> str:
         """The target, as shown in messages."""
-        return f"[{self.address}]:{self.port}" if ":" in self.address else f"{self.address}:{self.port}"
+        return socket_text(self.address, self.port)
 
 
 def open_sockets(probes: Sequence[HealthProbe]) -> list[socket.socket | None]:

@@ -10,6 +10,7 @@ from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning
 from plait.model.entities import Endpoint, Port
+from plait.model.topology import host_prefix
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Change, Claim, Key
 from plait.model.view.view import View
@@ -145,7 +146,7 @@ def _claim_change(port: str, addresses: set[str]) -> Change:
 
 def _may_have(port: Port, address: str, mac: str | None) -> bool:
     """Whether an address pair is this address alone, and for this MAC (None: for any)."""
-    alone = f"{address}/128" if ":" in address else f"{address}/32"
+    alone = host_prefix(address)
     return any(pair.prefix == alone and mac in (None, pair.mac or port.mac) for pair in port.address_pairs)
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
+from plait.agent.punts.router_advertisements import Send, outputs
 from plait.model.entities import Endpoint, Port
 from plait.model.recent import Recent
 from plait.model.routers import RouterInterface
@@ -27,7 +27,6 @@ from plait.model.services import Service
 from plait.model.view.records import Key, KeyKind, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.wire.announcement import Announcement, encode_announcement
-from plait.wire.openflow.actions import output
 
 PAUSE_S = 0.05
 """Between two rounds: an address that goes to and fro is announced once in a round."""
@@ -130,8 +129,8 @@ class EndpointAnnouncements(Part):
             and neighbour.ofport is not None
             and neighbour.id != owner.id
         ]
-        for at in range(0, len(ofports), PORTS_AT_ONCE):
-            await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
+        for actions in outputs(ofports):
+            await self._send(frame, actions)
 
 
 def holder_of(view: View, key: Key) -> AddressHolder | None:

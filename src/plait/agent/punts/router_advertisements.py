@@ -6,10 +6,8 @@ content. It leaves the switch by their ports only, and never for another host.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from time import monotonic
-
-import structlog
 
 from plait.agent.engine import Engine, ViewCache
 from plait.agent.part import ConnectionPart
@@ -19,6 +17,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint
 from plait.protocols.router_advertisements import Schedule, advertisements_of, answer_destination, withdrawals
 from plait.protocols.subnets import as_offered
+from plait.store.reads import portions
 from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.router_advertisement import (
@@ -27,8 +26,6 @@ from plait.wire.router_advertisement import (
     decode_solicitation,
     encode_advertisement,
 )
-
-log = structlog.get_logger("plait.punts")
 
 PORTS_AT_ONCE = 100
 """Ports that one message to the switch puts a packet out of."""
@@ -177,8 +174,13 @@ class RouterAdvertisements(ConnectionPart):
     ) -> None:
         for advertisement in advertisements:
             frame = encode_advertisement(advertisement, to=to)
-            for at in range(0, len(ofports), PORTS_AT_ONCE):
-                await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
+            for actions in outputs(ofports):
+                await self._send(frame, actions)
+
+
+def outputs(ofports: Sequence[int]) -> Iterator[bytes]:
+    """Yield the actions that send a frame to these ports, for `PORTS_AT_ONCE` in each packet-out."""
+    return (b"".join(map(output, portion)) for portion in portions(ofports, PORTS_AT_ONCE))
 
 
 def _started_schedule() -> Schedule:

@@ -26,6 +26,7 @@ from plait.store.api import (
     Write,
 )
 from plait.store.frozen import UnlessFrozen
+from plait.store.reads import portions
 
 _LONGEST_KEY = 1024
 _LARGEST_BYTES = MAX_COMMIT_BYTES // 3
@@ -85,8 +86,8 @@ class Reports:
             changed = changed.union(copies.items, statuses.items)
         # Network by network: a commit costs every host a message for each network that it touches.
         reports = sorted({report for key in changed for report in self._dependent_reports(key)})
-        for first in range(0, len(reports), _PER_COMMIT):
-            while not await self._copy_reports(reports[first : first + _PER_COMMIT]):
+        for portion in portions(reports, _PER_COMMIT):
+            while not await self._copy_reports(portion):
                 pass
         self._has_begun = True
 

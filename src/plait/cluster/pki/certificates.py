@@ -72,10 +72,6 @@ class Identity:
     certificate: bytes
     key: bytes
 
-    @property
-    def expires_at(self) -> float:
-        return expires_at(self.certificate)
-
 
 def new_key() -> bytes:
     """Return a new private key (P-256)."""

@@ -15,6 +15,7 @@ import msgspec
 from plait.docker.traefik.decoding import LONGEST_NAME, Tree, decode
 from plait.docker.traefik.options import NEWEST
 from plait.model.checks import Invalid
+from plait.model.messages import socket_text
 from plait.model.traefik import TraefikLabels, Version
 
 USUAL_RULE = "Host(`{{ normalize .Name }}`)"
@@ -127,7 +128,7 @@ def _add_server(name: Name, service: Tree, server: Server) -> None:
     if not options.get("url"):
         if "loadbalancer" not in service or not (port := port or server.labels.port):
             raise Invalid(f"service {name.name!r} has no port", f"add the label {label}.port")
-        at = f"[{server.address}]:{port}" if ":" in server.address else f"{server.address}:{port}"
+        at = socket_text(server.address, port)
         options |= {"url": f"{scheme or 'http'}://{at}"} if name.protocol == "http" else {"address": at}
     elif port or scheme:
         raise Invalid(f"label {label}.url excludes a port and a scheme", "remove these")

@@ -15,7 +15,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.endpoint_announcements import holder_of
-from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
+from plait.agent.punts.router_advertisements import Send, outputs
 from plait.features.border.flows import foreign_flood_actions
 from plait.features.border.model import Border
 from plait.features.border.moves import foreign_owner
@@ -36,7 +36,7 @@ from plait.model.view.records import Key
 from plait.tasks import wait_until
 from plait.wire.announcement import Announcement, decode_announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
-from plait.wire.openflow.actions import output, resubmit
+from plait.wire.openflow.actions import resubmit
 
 _REPEAT_AFTER_S = 1.0
 _REMEMBERED = 20_000
@@ -105,8 +105,8 @@ class BorderAnnouncements(Part):
             self._send_inward(punted.frame, lens.ofports_on(network.id))
 
     def _send_inward(self, frame: bytes, ofports: Sequence[int]) -> None:
-        for at in range(0, len(ofports), PORTS_AT_ONCE):
-            self._queue(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
+        for actions in outputs(ofports):
+            self._queue(frame, actions)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         self._follow_bgp(key.id for key in dirty if key.kind == HOLDERS)

@@ -16,7 +16,7 @@ from plait.features.devices.model import Device, DeviceHost, split_endpoint, wit
 from plait.features.devices.view import resolvers_of, routes_by_port, subnets_of
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.topology import span
+from plait.model.topology import host_prefix
 from plait.model.view.lens import Lens
 
 NO_KEY = "PRIVATE_KEY"
@@ -50,7 +50,7 @@ def client_file(
     routes = (route for own in routes_by_port(lens, ports) for route in own)
     yield "[Interface]"
     yield f"PrivateKey = {private_key}"
-    yield f"Address = {', '.join(f'{each}/{span(each).bits}' for each in device.addresses)}"
+    yield f"Address = {', '.join(map(host_prefix, device.addresses))}"
     if has_dns and host.dns_zone and (resolvers := resolvers_of(lens, ports[0])):
         subnets = (subnet for port in ports for subnet in subnets_of(lens, port))
         own = (domain for each in subnets for domain in (each.domain, *each.search) if domain)

@@ -18,13 +18,12 @@ import json
 import socket
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
-from pathlib import Path
 from time import monotonic, sleep
 
 from plait.features.devices.view import Desired, DeviceLink, DeviceRoute
 from plait.model.entities import DEVICE_LINK_PREFIX
-from plait.model.topology import span
-from plait.net import links, namespaces, nftables, wireguard
+from plait.model.topology import host_prefix, span
+from plait.net import links, namespaces, nftables, sysctl, wireguard
 from plait.net.host_uplink.link import versions
 from plait.net.links import End
 from plait.net.namespaces import NamespaceUnusable, inside, output, run
@@ -36,7 +35,6 @@ _MTU_BYTES = 65000
 _FIRST_TABLE = 1000
 """A device's routing table has this number plus the index of its veth."""
 _LISTENS_WITHIN_S = 3.0
-_SYSCTL = Path("/proc/sys/net")
 _SETTINGS = {
     "ipv4/ip_forward": "1",
     "ipv4/conf/all/rp_filter": "0",
@@ -97,7 +95,7 @@ class DeviceNamespace:
         # The filter comes first, because the namespace would route between the devices without it.
         if not inside(self.name, partial(output, "nft", "list", "tables")):
             self._write_filter(())
-        inside(self.name, _write_settings)
+        inside(self.name, lambda: sysctl.write(_SETTINGS))
 
     def _links(self) -> dict[str, int]:
         """Return the devices' veths with their indexes in the namespace; none if that is missing."""
@@ -140,7 +138,7 @@ class DeviceNamespace:
 
         A peer that loses all its addresses forgets its handshake, so that only a later one claims the port.
         """
-        wanted = {key: frozenset(map(_as_prefix, addresses)) for key, addresses in desired.items()}
+        wanted = {key: frozenset(map(host_prefix, addresses)) for key, addresses in desired.items()}
         present = {key: peer.allowed_ips for key, peer in actual.peers.items()}
         changes = {key: wanted.get(key) for key in {*wanted, *present} if wanted.get(key) != present.get(key)}
         anew = [key for key, prefixes in changes.items() if not prefixes]
@@ -193,7 +191,7 @@ class DeviceNamespace:
         for each in read("rule", "show"):
             yield _rule(each["src"], each["iif"], int(each["table"]))
         for each in read("route", "show", "table", "all"):
-            prefix = each["dst"] if "/" in each["dst"] else _as_prefix(each["dst"])
+            prefix = each["dst"] if "/" in each["dst"] else host_prefix(each["dst"])
             route = DeviceRoute(prefix, each.get("gateway"), each.get("type") != "unreachable")
             yield _route(route, each.get("dev", ""), int(each["table"]))
 
@@ -222,10 +220,6 @@ class DeviceNamespace:
         inside(self.name, partial(nftables.Table("inet plait-devices").write, *chains))
 
 
-def _as_prefix(address: str) -> str:
-    return f"{address}/{span(address).bits}"
-
-
 def _rule(source: str, tunnel: str, table: int) -> str:
     return f"rule priority {_FIRST_TABLE} from {source} iif {tunnel} lookup {table}"
 
@@ -235,9 +229,3 @@ def _route(route: DeviceRoute, link: str, table: int) -> str:
         return f"route unreachable {route.prefix} table {table}"
     via = "" if route.gateway is None else f" via {route.gateway} onlink"
     return f"route {route.prefix}{via} dev {link} table {table}"
-
-
-def _write_settings() -> None:
-    for setting, value in _SETTINGS.items():
-        if (file := _SYSCTL / setting).exists():
-            file.write_text(value)

@@ -11,7 +11,7 @@ from plait.features.devices.records import on_host
 from plait.model.entities import Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4, resolver_of
 from plait.model.routers import RouterInterface
-from plait.model.topology import span
+from plait.model.topology import host_prefix, span
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs
@@ -137,7 +137,7 @@ def _candidates(lens: Lens, port: Port) -> Iterator[DeviceRoute]:
     yield from map(DeviceRoute, on_link)
     for address in resolvers_of(lens, port):
         if not any(span(each).covers(span(address)) for each in on_link):
-            yield DeviceRoute(f"{address}/{span(address).bits}")
+            yield DeviceRoute(host_prefix(address))
     interfaces = lens.interfaces_on(port.network)
     routers = {each.address: each for each in interfaces}
     for subnet in subnets_of(lens, port):

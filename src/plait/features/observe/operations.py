@@ -115,9 +115,7 @@ async def observe(
     network:NAME tell equal names apart. Under heavy traffic the lines are samples, but the counts of drops
     are exact. Nothing is recorded before the command starts.
     """
-    lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
-    if not follows and lasts_s > LONGEST_S:
-        raise UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s", "add --follow")
+    lasts_s = lasting_s(duration_s, follows=follows)
     if context.form == "name":
         raise UsageError("packets have no names", "choose -o table, json or yaml")
     store, project = context.store, context.project
@@ -273,3 +271,11 @@ class _Document:
 
 
 API = ApiExtension([Resource("GET", P + "/observations", observe)], "events")
+
+
+def lasting_s(duration_s: float | None, *, follows: bool) -> float:
+    """Return how long a command observes. Raises UsageError."""
+    lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
+    if not follows and lasts_s > LONGEST_S:
+        raise UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s", "add --follow")
+    return lasts_s

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, TypedDict
 
 from plait.intent.errors import counted, some
+from plait.model.messages import socket_text
 from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sample, Verdict
 from plait.model.policy import Direction, kind_of_group
 
@@ -299,4 +300,4 @@ def _end(end: EndRow, name: str | None = None) -> str:
     text = name or end["address"]
     if end["port"] is None:
         return text
-    return f"[{text}]:{end['port']}" if ":" in text else f"{text}:{end['port']}"
+    return socket_text(text, end["port"])

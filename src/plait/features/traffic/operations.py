@@ -1,6 +1,5 @@
 """`plait traffic`: the flows of a project between its groups, services and outside names."""
 
-import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -9,7 +8,7 @@ import click
 
 from plait.api.resource import ApiExtension, P, Resource
 from plait.features.observe.inquiry import Inquiry, NameCache, inquire
-from plait.features.observe.operations import LONGEST_S, USUAL_S, Observer
+from plait.features.observe.operations import USUAL_S, Observer, lasting_s
 from plait.features.observe.rows import DropsRow, FlowRow, HostsRow, drops_line, silent_lines
 from plait.features.suggest.edges import fold, is_conclusive
 from plait.features.traffic.annotator import Annotator
@@ -47,9 +46,7 @@ async def traffic(context: Context, *, follows: bool, duration_s: float | None) 
     The web UI draws the same as a graph. In JSON, each drop has the commands that would allow it.
     'plait observe' filters and shows single connections.
     """
-    lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
-    if not follows and lasts_s > LONGEST_S:
-        raise UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s", "add --follow")
+    lasts_s = lasting_s(duration_s, follows=follows)
     if context.form == "name":
         raise UsageError("edges have no names", "choose -o table, json or yaml")
     refuse_missing(context.store_url)

@@ -9,14 +9,9 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, PrefixUnchanged, Reader
+from plait.store.api import Reader
 
 GroupsByWorkload = Mapping[str | None, Sequence[str]]
-
-
-def names_none(project: str) -> Compare:
-    """Return a compare that holds while no group of a project names containers."""
-    return PrefixUnchanged(keys.containers.prefix(project), ABSENT)
 
 
 async def groups_by_workload(store: Reader, project: str) -> GroupsByWorkload:

@@ -30,7 +30,7 @@ from plait.model.flooding import FRAMES, REQUESTS, with_reserved
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Service
-from plait.model.topology import Route
+from plait.model.topology import Route, host_prefix
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.direct import usable_links
 from plait.model.view.hooks import FEATURE_VIEW
@@ -403,11 +403,11 @@ class View:
             multicast = tuple(sorted({*multicast, *subscription.groups}))
         if claim is not None:
             macs |= {pair.prefix: pair.mac or port.mac for pair in reversed(port.address_pairs)}
-            ips = (*ips, *(each for each in claim.ips if each not in ips and _as_prefix(each) in macs))
+            ips = (*ips, *(each for each in claim.ips if each not in ips and host_prefix(each) in macs))
         claimed = ips[len(port.addresses) :]
         noted = self.get(LearnedAddresses, port.id)
         learned = () if noted is None else tuple(each for each in noted.ips if each not in ips)
-        macs |= {} if noted is None else {_as_prefix(address): mac for address, mac in noted.addresses}
+        macs |= {} if noted is None else {host_prefix(address): mac for address, mac in noted.addresses}
         ips = (*ips, *learned)
         direct = self.get(Number, f"{DIRECT}/{port.id}")
         return ResolvedEndpoint(
@@ -427,7 +427,7 @@ class View:
             macs=tuple(
                 (each, mac)
                 for each in ips
-                if each not in port.ips and (mac := macs[_as_prefix(each)]) != port.mac
+                if each not in port.ips and (mac := macs[host_prefix(each)]) != port.mac
             ),
             direct_number=0 if direct is None else direct.number,
             is_bare_metal=port.is_bare_metal,
@@ -533,11 +533,6 @@ class View:
     def ranks(self, remote: str) -> frozenset[int]:
         """Return the ranks at which rules refer to a security group or address group."""
         return frozenset(self._ranks.get(remote, ()))
-
-
-def _as_prefix(address: str) -> str:
-    """The prefix that is this address alone."""
-    return f"{address}/128" if ":" in address else f"{address}/32"
 
 
 def _is_enabled(record: ViewRecord | None) -> bool:

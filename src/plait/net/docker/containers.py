@@ -407,11 +407,6 @@ class ListedContainer(EngineObject, frozen=True, kw_only=True):
         """Its name as users write it. The other names are those of links to it, like `/client/alias`."""
         return next((name[1:] for name in self.names or () if name.count("/") == 1), "")
 
-    @property
-    def endpoints(self) -> frozenset[str]:
-        """The ids of its endpoints, which are new at every start."""
-        return frozenset(joined.endpoint_id for joined in self.networks.values() if self.state == "running")
-
     def may_join(self, network: str, names: Mapping[str, str]) -> bool:
         """Whether Docker may be bringing it to a network: by its start, or by `docker network connect`.
 

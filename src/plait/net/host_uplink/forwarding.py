@@ -15,12 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from plait.migrations.forwarding import guarded_devices
-from plait.net import links
+from plait.net import links, sysctl
 from plait.net.host_uplink import link
-from plait.net.host_uplink.link import DEVICE, SYSCTL
+from plait.net.host_uplink.link import DEVICE
 from plait.net.host_uplink.ruleset import Guard
 
-_SWITCH = {4: SYSCTL / "ipv4/ip_forward", 6: SYSCTL / "ipv6/conf/all/forwarding"}
+_SWITCH = {4: sysctl.NET / "ipv4/ip_forward", 6: sysctl.NET / "ipv6/conf/all/forwarding"}
 _OF_DEVICES = {4: "ipv4/conf/*/forwarding", 6: "ipv6/conf/*/force_forwarding"}
 """IPv6 has this setting since Linux 6.17."""
 _OFF, _FOR_ALL, _FOR_PLAIT = "0", "1", "2"
@@ -50,13 +50,13 @@ def guard(needed: Iterable[int]) -> Guard:
 def switch_on(versions: Iterable[int]) -> None:
     """Let the host forward these IP versions. Raises OSError."""
     for version in (each for each in versions if _read(_SWITCH[each]) == _OFF):
-        for device in (SYSCTL / "ipv6/conf").iterdir() if version == 6 else ():
+        for device in (sysctl.NET / "ipv6/conf").iterdir() if version == 6 else ():
             with suppress(FileNotFoundError):
                 if device.name not in ("all", "default") and _takes_advertisements(device):
                     (device / "accept_ra").write_text("2")
         _switch(version, _FOR_PLAIT)
         if version == 6:  # A later device takes advertisements, too.
-            (SYSCTL / "ipv6/conf/default/forwarding").write_text(_OFF)
+            (sysctl.NET / "ipv6/conf/default/forwarding").write_text(_OFF)
 
 
 def switch_off() -> None:
@@ -80,7 +80,7 @@ def _switch(version: int, value: str) -> None:
 def _routers(version: int) -> list[Path]:
     """Return the settings by which another program has switched forwarding on for single devices."""
     found = []
-    for setting in sorted(SYSCTL.glob(_OF_DEVICES[version])):
+    for setting in sorted(sysctl.NET.glob(_OF_DEVICES[version])):
         with suppress(FileNotFoundError):
             if _read(setting) == _FOR_ALL:
                 found.append(setting)

@@ -13,22 +13,20 @@ import socket
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from plait.model import host_uplink
 from plait.model.host_address import RESERVED
 from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
-from plait.model.topology import span
+from plait.model.topology import host_prefix, span
 from plait.model.view.records import RoutedSubnet
-from plait.net import links, routing
+from plait.net import links, routing, sysctl
 from plait.net.namespaces import batch, output
 from plait.net.netlink_messages import attributes, join, messages
 from plait.net.offloads import checksum_offload_off
 from plait.net.routing import Address, DeviceRoute
 
 DEVICE, TO_SWITCH = host_uplink.DEVICE, "plait-uplink"
-SYSCTL = Path("/proc/sys/net")
 _SETTINGS = {
     # Clients on loopback reach published ports. Routers of the switch drop packets to 127.0.0.0/8.
     "ipv4/conf/{}/route_localnet": "1",
@@ -56,7 +54,7 @@ _OF_CONTAINER = re.compile(r"[a-z][0-9a-f]{4}-[0-9a-f]{9}")
 
 def versions() -> tuple[int, ...]:
     """Return the IP versions that this kernel has."""
-    return (4, 6) if (SYSCTL / "ipv6").exists() else (4,)
+    return (4, 6) if (sysctl.NET / "ipv6").exists() else (4,)
 
 
 def ensure(
@@ -76,7 +74,7 @@ def ensure(
     if is_userspace:
         checksum_offload_off(DEVICE)
     for setting, value in _SETTINGS.items():
-        path = SYSCTL / setting.format(DEVICE)
+        path = sysctl.NET / setting.format(DEVICE)
         if path.exists() and path.read_text().strip() != value:
             path.write_text(value)
     if missing := list(_missing_settings()):
@@ -118,7 +116,7 @@ def _keep_routes(
 ) -> None:
     mtus = {version: max(mtu_bytes, smallest) for version, smallest in _SMALLEST_MTU_BYTES.items()}
     wanted = {
-        DeviceRoute(device, f"{address}/{span(address).bits}", _USUAL_METRIC[version], mtus[version])
+        DeviceRoute(device, host_prefix(address), _USUAL_METRIC[version], mtus[version])
         for version, address in exits.items()
     }
     for each in routed:

@@ -33,6 +33,7 @@ from plait.model.host_uplink import (
     Listener,
     version_of,
 )
+from plait.model.messages import socket_text
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.net.conntrack import Connection
@@ -182,8 +183,7 @@ class Ruleset:
         ports: dict[tuple[str, Protocol, str], list[int]] = {}
         own = ((at, to) for at, to in self.published.items() if not to.routed_from)
         for at, (inside, number, *_) in sorted(own):
-            with_port = f"[{inside}]:{number}" if ":" in inside else f"{inside}:{number}"
-            target = inside if number == at.number else with_port
+            target = inside if number == at.number else socket_text(inside, number)
             ports.setdefault((at.address, at.protocol, target), []).append(at.number)
         for (address, protocol, target), numbers in ports.items():
             version = version_of(address)

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from plait.model.containers import CONTAINER, PORT
+from plait.model.messages import socket_text
 
 if TYPE_CHECKING:
     from plait.diagnose.connection import Arrival, Passage
@@ -188,7 +189,7 @@ def _place(choice: "BackendChoice") -> str:
     attempt = choice.attempt
     if attempt is None:
         return ", ".join(choice.state.backend.ips)
-    return _at(attempt.target, attempt.number)
+    return socket_text(attempt.target, attempt.number)
 
 
 def _fate(choice: "BackendChoice") -> str:
@@ -216,7 +217,7 @@ def entering_lines(stored: "Stored", entering: "Entering") -> Iterator[str]:
         yield f"in from network {entering.network!r}{by}, from {entering.client}"
     if entering.owner_text:
         number = entering.number if entering.protocol.has_ports else None
-        asked = entering.address if number is None else _at(entering.address, number)
+        asked = entering.address if number is None else socket_text(entering.address, number)
         yield f"  {asked}: {entering.owner_text}{_onward(entering)}"
     if entering.served is not None:
         yield ""
@@ -229,13 +230,9 @@ def _onward(entering: "Entering") -> str:
     attempt = entering.attempt
     if attempt is None:
         return ""
-    to = attempt.target if not attempt.protocol.has_ports else _at(attempt.target, attempt.number)
+    to = attempt.target if not attempt.protocol.has_ports else socket_text(attempt.target, attempt.number)
     whose = "" if entering.port is None else f" of port {entering.port.shown_name}"
     return f" -> {to}{whose}"
-
-
-def _at(address: str, number: int) -> str:
-    return f"[{address}]:{number}" if ":" in address else f"{address}:{number}"
 
 
 # -- for programs

@@ -231,6 +231,3 @@ class Distinguishers:
             used = set(vnis)
             self._numbers = {vni: number for vni, number in self._numbers.items() if vni in used}
             self._taken = set(self._numbers.values())
-
-    def is_own(self, rd: str) -> bool:
-        return rd.rpartition(":")[0] == self._address

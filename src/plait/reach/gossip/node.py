@@ -98,11 +98,6 @@ class Node:
         self.set_seeds(seeds)
 
     @property
-    def health(self) -> int:
-        """0: this host is healthy; up to 8: it is slow, or cut off."""
-        return self._detector.health
-
-    @property
     def pending_changes(self) -> int:
         """The number of changes still to be sent to other hosts."""
         return len(self._rumours)

@@ -27,7 +27,7 @@ from msgspec import structs
 
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost
-from plait.net.gossip import joined
+from plait.model.messages import socket_text
 from plait.reach.api import (
     Announced,
     Covered,
@@ -304,7 +304,9 @@ class GossipReach:
             self._count_records(host)
         self._leased_keys = {host.name: bytes.fromhex(host.public_key) for host in hosts if host.public_key}
         self._keys_changed()
-        self.set_seeds({*self._options.seeds, *(joined(host.vtep, self._options.port) for host in hosts)})
+        self.set_seeds(
+            {*self._options.seeds, *(socket_text(host.vtep, self._options.port) for host in hosts)}
+        )
 
     def appear(self, here: LiveHost) -> None:
         """Set this host's record, so that other hosts get it even without the store."""

@@ -6,11 +6,11 @@ from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.action_text import actions_text, instructions_text
 from plait.wire.openflow.decode import decode_buckets
 from plait.wire.openflow.match_text import match_text
-from plait.wire.openflow.mods import BAND, FlowMod, GroupMod, GroupType, MeterFlag
-from plait.wire.openflow.multipart import FlowStats, GroupDesc
+from plait.wire.openflow.mods import BAND, GroupMod, GroupType, MeterFlag
+from plait.wire.openflow.multipart import GroupDesc
 from plait.wire.openflow.ports import ANY, ANY_GROUP
 
-__all__ = ["describe_flow", "flow_text", "group_text", "instructions_text", "match_text", "meter_text"]
+__all__ = ["flow_text", "group_text", "instructions_text", "match_text", "meter_text"]
 
 _METER_FLAGS: Final = {
     MeterFlag.KBPS: "kbps",
@@ -29,11 +29,6 @@ def flow_text(table: int, priority: int, match: bytes, instructions: bytes, *, c
     comma = "," if matched else ""
     actions = instructions_text(instructions)
     return f"{prefix}table={table}, priority={priority}{comma}{matched} actions={actions}"
-
-
-def describe_flow(flow: FlowStats | FlowMod) -> str:
-    """The flow of a modification, or one that the switch has."""
-    return flow_text(flow.table, flow.priority, flow.match, flow.instructions, cookie=flow.cookie)
 
 
 def group_text(group: GroupDesc | GroupMod) -> str:

@@ -17,8 +17,6 @@ from plait.wire.ovsdb.values import EMPTY, Atom, Uuid, Value, as_map, as_set, de
 
 Row = Mapping[str, Value]  # columns that hold their type's default may be left out
 
-_NO_ROW: Row = {}
-
 
 class ColumnKind(Enum):
     """The type of a column, which decides how its changes are written."""
@@ -67,10 +65,6 @@ class RowChange:
     uuid: Uuid
     old: Row | None
     new: Row | None
-
-    def changed(self, column: str) -> bool:
-        """Whether the column differs, a missing row having none."""
-        return (self.old or _NO_ROW).get(column) != (self.new or _NO_ROW).get(column)
 
 
 class Replica:

@@ -23,7 +23,7 @@ from ipaddress import IPv4Network, ip_address, ip_network
 from pathlib import Path
 from typing import TypeVar
 
-from plait.net import links, namespaces, netlink, nftables, offloads, wireguard
+from plait.net import links, namespaces, netlink, nftables, offloads, sysctl, wireguard
 from plait.net.links import Reached
 from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
 from plait.net.wireguard import WireguardUnusable
@@ -39,7 +39,6 @@ LAST_RESORT = 0xFFFFFFFF
 """The metric of the route that refuses packets while the device is missing."""
 
 _INNER = "eth0"
-_SYSCTL = Path("/proc/sys/net")
 _SHORTEST_RIVAL = 8
 """Shorter prefixes are parts of a default route, such as the two halves of a VPN's."""
 _DISCARD_PORT = 9
@@ -253,7 +252,7 @@ def lead_in(path: MeshPath, mtu_bytes: int) -> None:
 
 def exempt_from_policy(device: str) -> None:
     """Let the packets of a device, if it exists, pass the policy of `mesh_guards.py`. Raises OSError."""
-    setting = _SYSCTL / f"ipv4/conf/{device}/disable_policy"
+    setting = sysctl.NET / f"ipv4/conf/{device}/disable_policy"
     with suppress(FileNotFoundError):
         if setting.read_text().strip() != "1":
             setting.write_text("1")
@@ -305,9 +304,6 @@ def remove(digest: str, network: IPv4Network) -> None:
 
 
 def _write_settings() -> None:
-    for setting, value in _SETTINGS.items():
-        file = _SYSCTL / setting
-        if file.exists():
-            file.write_text(value)
+    sysctl.write(_SETTINGS)
     # WireGuard joins the TCP segments that it receives, and the switch takes only complete, single frames.
     offloads.checksum_offload_off(_INNER)

@@ -18,6 +18,7 @@ from plait.features.https.model import HTTP_PORT, HTTPS_PORT, PLAIN, BackendProt
 from plait.features.https.proxy.addresses import PROXIES
 from plait.features.https.settings import ProxySettings
 from plait.features.https.syntax import DEVICES, split_name
+from plait.model.messages import socket_text
 
 Json = dict[str, Any]
 
@@ -121,7 +122,7 @@ class Target(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.alias}]:{self.port}" if ":" in self.alias else f"{self.alias}:{self.port}"
+        return socket_text(self.alias, self.port)
 
     @property
     def pooled(self) -> str:

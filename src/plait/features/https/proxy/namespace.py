@@ -17,7 +17,7 @@ from plait.features.https.model import HTTP_PORT, HTTPS_PORT
 from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
 from plait.features.https.proxy.caddy_config import Target
 from plait.model.host_uplink import version_of
-from plait.net import namespaces, nftables
+from plait.net import namespaces, nftables, sysctl
 from plait.net.host_uplink import link
 from plait.net.links import End
 
@@ -119,9 +119,7 @@ def apply(name: str, wiring: Wiring) -> None:
 
 
 def _apply(wiring: Wiring) -> None:
-    for setting, value in _SETTINGS.items():
-        if (path := link.SYSCTL / setting).exists():
-            path.write_text(value)
+    sysctl.write(_SETTINGS)
     nftables.Table("inet plait-proxy").write(*wiring.chains())
     namespaces.batch(*_links(wiring), *_routes(wiring))
 
