@@ -241,7 +241,7 @@ async def test_forty_devices_are_one_transaction_and_freed_numbers_are_used_agai
     assert await vswitch.plug([PlugRequest(f"p-{name}", name, 1400) for name in names]) == ()
     await until(changes, lambda: len(vswitch.attachments()) == 40)
     assert sorted(attachment.ofport for attachment in vswitch.attachments().values()) == list(range(1, 41))
-    await until(changes, lambda: all(link.mtu_bytes == 1400 for link in vswitch.links().values()))
+    wait_for(lambda: all(column(switch, "interface", name, "mtu") == 1400 for name in names), "the MTUs")
 
     await vswitch.unplug(["p-v3", "p-v7"])
     await until(changes, lambda: len(vswitch.attachments()) == 38)
@@ -403,17 +403,14 @@ async def test_a_new_link_stays_up_when_the_switch_has_its_port_already(switch: 
         switch.ip("link", "del", "va")
 
 
-async def test_links_tell_mtu_and_carrier(switch: Any, vswitch: Vswitch) -> None:
+async def test_plugging_a_port_in_again_changes_its_mtu(switch: Any, vswitch: Vswitch) -> None:
     switch.add_veths("va")
     changes = vswitch.changes()
     await vswitch.plug([PlugRequest("a", "va", 1400)])
-    await until(changes, lambda: "a" in vswitch.links())
+    await until(changes, lambda: "a" in vswitch.attachments())
 
-    switch.ip("link", "set", "va", "up")
-    switch.ip("link", "set", "vap", "up")
-    await until(changes, lambda: vswitch.links()["a"].is_up)
     await vswitch.plug([PlugRequest("a", "va", 1300)])
-    await until(changes, lambda: vswitch.links()["a"].mtu_bytes == 1300)
+    wait_for(lambda: column(switch, "interface", "va", "mtu") == 1300, "the MTU")
 
     assert "mtu 1300" in switch.ip("link", "show", "va")
 

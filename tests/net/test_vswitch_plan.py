@@ -486,7 +486,7 @@ def test_a_port_number_that_leaves_no_room_for_zones_is_a_problem_with_the_way_o
     change = report.next_change()
 
     assert change is not None
-    assert (change.attached, change.links) == ((), ())
+    assert change.attached == ()
     (problem,) = change.problems
     assert (problem.port_id, problem.device) == ("a", "tap0")
     assert "port number 16384 is too large" in problem.reason

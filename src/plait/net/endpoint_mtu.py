@@ -5,8 +5,6 @@ end can't shrink, as in a virtual machine, the host's end stays large, and the s
 Source: rtnetlink(7); Linux, net/core/net_namespace.c.
 """
 
-import socket
-import struct
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial
@@ -14,15 +12,11 @@ from pathlib import Path
 
 from plait.model.ipv6_mtu import MIN_MTU_BYTES
 from plait.net import links, namespaces
-from plait.net.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes
-
-_RTM_GETNSID, _NETNSA_NSID, _NETNSA_FD = 90, 1, 3
-_HEAD = bytes(4)  # rtgenmsg
 
 
 def follow(wanted: Mapping[str, int]) -> dict[str, int]:
     """Give the endpoints at these devices these MTUs; return the MTUs that stay larger. Blocks."""
-    larger, find = {}, cache(_namespaces)
+    larger, find = {}, cache(lambda: dict(links.namespace_paths()))
     for device, mtu_bytes in wanted.items():
         with suppress(OSError):  # The endpoint has just left.
             if (inner_bytes := _follow(device, mtu_bytes, find)) > mtu_bytes:
@@ -50,15 +44,3 @@ def _set_inside(interface: str, mtu_bytes: int) -> int:
         mtu_bytes = max(mtu_bytes, MIN_MTU_BYTES)  # Below this, the kernel would remove the address.
     links.set_mtu(interface, mtu_bytes)
     return mtu_bytes
-
-
-def _namespaces() -> dict[int, Path]:
-    """Return the namespaces that have a name or a process, by their ids in this one."""
-    found: dict[int, Path] = {}
-    of_processes = (each / "ns/net" for each in Path("/proc").iterdir() if each.name.isdecimal())
-    for path in (*namespaces.NAMED.glob("*"), *of_processes):
-        with suppress(OSError), path.open("rb") as file:
-            question = _HEAD + attribute(_NETNSA_FD, struct.pack("=I", file.fileno()))
-            (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETNSID, ACKNOWLEDGE, question)
-            found.setdefault(struct.unpack("=i", dict(attributes(body[len(_HEAD) :]))[_NETNSA_NSID])[0], path)
-    return found

@@ -22,10 +22,9 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from plait.net import sysctl
+from plait.net import routing, sysctl
 from plait.net.isolation import seal
-from plait.net.namespaces import inside
-from plait.net.netlink import own_address
+from plait.net.namespaces import NAMED, inside
 from plait.net.netlink_messages import (
     ACKNOWLEDGE,
     CREATE,
@@ -50,7 +49,8 @@ _LINK = struct.Struct("=BxHiII")  # ifinfomsg: family, type, index, flags, which
 _ADDRESS = struct.Struct("=BBBBI")  # ifaddrmsg: family, prefix length, flags, scope, index
 _ROUTE = struct.Struct("=BBBBBBBBI")  # rtmsg: family, lengths, TOS, table, protocol, scope, type, flags
 _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
-_RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
+_RTM_NEWADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 24, 26
+_RTM_GETNSID, _NETNSA_NSID, _NETNSA_FD = 90, 1, 3
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_GROUP, _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 27, 1, 2, 1
 _IFLA_LINK, _IFLA_MASTER, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 10, 37, 46, 1
@@ -270,20 +270,16 @@ def exists(device: str, namespace: str | Path | None = None) -> bool:
 def state(device: str) -> LinkState | None:
     """Return one device here; None if there is none. Raises OSError."""
     try:
-        found = [
-            _state(body)[1]
-            for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
-        ]
+        return _state(_described(device))[1]
     except OSError as error:
         if error.errno == errno.ENODEV:
             return None
         raise
-    return found[0]
 
 
 def peer(device: str) -> tuple[int, str, LinkState]:
     """Return the other end of a veth that leads away: its namespace's id, name and state. Raises OSError."""
-    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    body = _described(device)
     fields = dict(attributes(body[_LINK.size :]))
     if not fields.keys() >= {_IFLA_LINK, _IFLA_LINK_NETNSID}:
         raise OSError(errno.ENODEV, f"{device} has no end in another namespace")
@@ -291,6 +287,35 @@ def peer(device: str) -> tuple[int, str, LinkState]:
     question = _LINK.pack(0, 0, index, 0, 0) + attribute(_IFLA_TARGET_NETNSID, fields[_IFLA_LINK_NETNSID])
     (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, question)
     return namespace, *_state(body)
+
+
+def namespace_paths() -> Iterator[tuple[int, Path]]:
+    """Yield the id and a path of each namespace that has a name or a process. The ids are those of `peer`."""
+    seen = set()
+    for path in (*NAMED.glob("*"), *Path("/proc").glob("[0-9]*/ns/net")):
+        try:
+            descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        except OSError:
+            continue  # Its process has just ended.
+        try:
+            inode = os.fstat(descriptor).st_ino
+            id = None if inode in seen else _namespace_id(descriptor)
+        finally:
+            os.close(descriptor)
+        seen.add(inode)
+        if id is not None:
+            yield id, path
+
+
+def _namespace_id(descriptor: int) -> int | None:
+    """Return the id of an open namespace; None for a file that is none."""
+    head = bytes(4)  # rtgenmsg
+    question = head + attribute(_NETNSA_FD, struct.pack("=I", descriptor))
+    try:
+        (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETNSID, ACKNOWLEDGE, question)
+    except OSError:
+        return None
+    return int.from_bytes(dict(attributes(body[len(head) :]))[_NETNSA_NSID], sys.byteorder, signed=True)
 
 
 def peer_name(device: str) -> str | None:
@@ -362,8 +387,7 @@ def alias_of(device: str) -> str:
     """Return a device's alias; "" if it has none, or does not exist. Raises OSError."""
     if not exists(device):
         return ""
-    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
-    return _alias_in(body)
+    return _alias_in(_described(device))
 
 
 def _alias_in(body: bytes) -> str:
@@ -377,7 +401,7 @@ def is_loopback(device: str) -> bool:
 
 def mac(device: str) -> str:
     """Return the MAC of a device here; "" if it has none. Raises OSError."""
-    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    body = _described(device)
     return dict(attributes(body[_LINK.size :])).get(_IFLA_ADDRESS, b"").hex(":")
 
 
@@ -401,12 +425,8 @@ def addresses(interface: str, *, namespace: str | Path | None = None) -> set[str
     """Return the addresses of an interface, with their prefix lengths; none if it is gone."""
 
     def read() -> set[str]:
-        index, found = socket.if_nametoindex(interface), set()
-        for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
-            if kind == _RTM_NEWADDR and _ADDRESS.unpack_from(body)[4] == index:
-                own = ipaddress.ip_address(own_address(body))
-                found.add(f"{own}/{body[1]}")
-        return found
+        index = socket.if_nametoindex(interface)
+        return {f"{own.address}/{own.bits}" for own in routing.addresses() if own.device == index}
 
     try:
         return _within(namespace, read)
@@ -604,6 +624,12 @@ def _or_remove(device: str, work: Callable[[], None]) -> None:
     except OSError as error:
         remove(device)
         raise LinkUnusable(f"device {device!r} can't be set up: {_reason(error)}") from None
+
+
+def _described(device: str) -> bytes:
+    """Return the kernel's message about a device here. Raises OSError."""
+    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    return body
 
 
 def _state(body: bytes) -> tuple[str, LinkState]:

@@ -11,23 +11,18 @@ import struct
 import sys
 from contextlib import suppress
 
-from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes, join
-from plait.net.routing import next_hop_devices
+from plait.net.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes, join
+from plait.net.routing import addresses, next_hop_devices
 
 _GENERIC = struct.Struct("=BBH")  # genlmsghdr: command, version, reserved
 _DATAPATH = struct.Struct("=i")  # ovs_header: interface index, 0 where a name follows
-_ADDRESS = struct.Struct("=BBBBI")  # ifaddrmsg: family, prefix length, flags, scope, interface index
-
 _ROUTE = struct.Struct("=BBBBBBBBI")  # rtmsg: family, lengths, TOS, table, protocol, scope, type, flags
 
 _NETLINK_GENERIC = 16
 _GENL_ID_CTRL, _CTRL_CMD_GETFAMILY, _CTRL_ATTR_FAMILY_ID, _CTRL_ATTR_FAMILY_NAME = 0x10, 3, 1, 2
 _OVS_DP_CMD_GET, _OVS_DP_ATTR_NAME, _OVS_DP_ATTR_USER_FEATURES, _OVS_DP_ATTR_PER_CPU_PIDS = 3, 1, 5, 8
 _OVS_DP_F_DISPATCH_UPCALL_PER_CPU = 1 << 3
-_RTM_NEWADDR, _RTM_GETADDR = 20, 22
-_IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_UNSTABLE = 0x01 | 0x08 | 0x20  # IFA_F_SECONDARY or IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
-_IP, _LOOPBACK = (socket.AF_INET, socket.AF_INET6), 1
+_LOOPBACK = 1
 _RTM_GETROUTE, _RTA_DST, _RTA_SRC, _RTA_METRICS, _RTAX_MTU, _AS_CONFIGURED = 26, 1, 2, 8, 2, 0x2000
 _SIOCGIFMTU = 0x8921
 _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES = 1, 7, 8, 11, 19  # RTNLGRP_*
@@ -73,43 +68,23 @@ def _datapath_family() -> int:
 
 def device_with_address(address: str) -> str | None:
     """The device that has this IPv4 or IPv6 address, or None. Raises OSError if the kernel refuses."""
-    wanted = ipaddress.ip_address(address)
-    family = socket.AF_INET if wanted.version == 4 else socket.AF_INET6
-    request = _ADDRESS.pack(family, 0, 0, 0, 0)
-    for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, request):
-        if kind == _RTM_NEWADDR and own_address(body) == wanted.packed:
-            return socket.if_indextoname(_ADDRESS.unpack_from(body)[4])
-    return None
+    wanted = str(ipaddress.ip_address(address.partition("%")[0]))
+    return next((socket.if_indextoname(own.device) for own in addresses() if own.address == wanted), None)
 
 
 def all_addresses() -> frozenset[str]:
     """Return the addresses of all devices. Raises OSError if the kernel refuses."""
-    answers = ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0))
-    packed = (own_address(body) for kind, body in answers if kind == _RTM_NEWADDR)
-    return frozenset(str(ipaddress.ip_address(each)) for each in packed if len(each) in (4, 16))
+    return frozenset(own.address for own in addresses())
 
 
 def stable_addresses() -> list[tuple[str, str]]:
     """Return devices with their global addresses, but no temporary, secondary or deprecated ones."""
     found = []
-    for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
-        family, _, flags, scope, index = _ADDRESS.unpack_from(body)
-        if (
-            kind == _RTM_NEWADDR
-            and family in _IP
-            and not scope
-            and not flags & _UNSTABLE
-            and index != _LOOPBACK
-        ):
+    for own in addresses():
+        if own.is_stable and own.device != _LOOPBACK:
             with suppress(OSError):  # The device has just gone.
-                found.append((socket.if_indextoname(index), str(ipaddress.ip_address(own_address(body)))))
+                found.append((socket.if_indextoname(own.device), own.address))
     return found
-
-
-def own_address(message: bytes) -> bytes:
-    """Return the address in an RTM_NEWADDR. On a point-to-point link, IFA_ADDRESS is that of the far end."""
-    fields = dict(attributes(message[_ADDRESS.size :]))
-    return fields.get(_IFA_LOCAL, fields.get(_IFA_ADDRESS, b""))
 
 
 def device_mtu_bytes(device: str) -> int:

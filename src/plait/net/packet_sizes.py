@@ -7,12 +7,12 @@ kernels ignore them.
 """
 
 import errno
-import os
 import socket
 import struct
 from pathlib import Path
 
-from plait.net.namespaces import NAMED, inside
+from plait.net import links
+from plait.net.namespaces import inside
 from plait.net.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes, request_change
 
 USUAL_BYTES = 65536
@@ -20,12 +20,10 @@ LARGE_BYTES = 3 * USUAL_BYTES
 """Larger packets bring no further gain."""
 
 _LINK = struct.Struct("=BxHiII")  # ifinfomsg: family, type, index, flags, which flags
-_NAMESPACE = struct.Struct("=B3x")  # rtgenmsg: family
 _NUMBER = struct.Struct("=I")
-_RTM_GETLINK, _RTM_SETLINK, _RTM_GETNSID = 18, 19, 90
+_RTM_GETLINK, _RTM_SETLINK = 18, 19
 _IFLA_LINK, _IFLA_IFALIAS, _IFLA_LINK_NETNSID = 5, 20, 37
 _IFLA_GSO_IPV4_MAX_SIZE, _IFLA_GRO_IPV4_MAX_SIZE = 63, 64
-_NETNSA_NSID, _NETNSA_FD = 1, 3
 
 
 def set_sent(device: int, size_bytes: int) -> None:
@@ -70,27 +68,7 @@ def _path(namespace: int) -> Path:
 
     It has a name, or a process: one that sends has one of both. Raises FileNotFoundError.
     """
-    asked = set()
-    for path in (*NAMED.glob("*"), *Path("/proc").glob("[0-9]*/ns/net")):
-        try:
-            there = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        except OSError:
-            continue  # It has ended meanwhile.
-        try:
-            inode = os.fstat(there).st_ino
-            if inode not in asked and _number(there) == namespace:
-                return path
-            asked.add(inode)
-        finally:
-            os.close(there)
+    for id, path in links.namespace_paths():
+        if id == namespace:
+            return path
     raise FileNotFoundError(errno.ENOENT, "no process is in the namespace", str(namespace))
-
-
-def _number(namespace: int) -> int | None:
-    """Return the number of an open namespace; None for a file that is none."""
-    question = _NAMESPACE.pack(0) + attribute(_NETNSA_FD, _NUMBER.pack(namespace))
-    try:
-        (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETNSID, ACKNOWLEDGE, question)
-    except OSError:
-        return None
-    return int(_NUMBER.unpack(dict(attributes(body[_NAMESPACE.size :]))[_NETNSA_NSID])[0])

@@ -18,6 +18,7 @@ _NUMBER = struct.Struct("=I")
 _NEWADDR, _DELADDR, _GETADDR, _NEWROUTE, _DELROUTE, _GETROUTE = 20, 21, 22, 24, 25, 26
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_FLAGS = 1, 2, 6, 8
 _TEMPORARY, _NODAD, _NOPREFIXROUTE, _CLONED = 0x1, 0x2, 0x200, 0x200
+_UNSTABLE = 0x01 | 0x08 | 0x20  # IFA_F_SECONDARY or IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
 _RTA_DST, _RTA_OIF, _RTA_PRIORITY, _RTA_PREFSRC, _RTA_METRICS, _RTA_MULTIPATH = 1, 4, 6, 7, 8, 9
 _RTAX_LOCK, _RTAX_MTU = 1, 2
 _MAIN, _BOOT, _ON_LINK, _UNICAST = 254, 3, 253, 1
@@ -25,12 +26,16 @@ _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 
 
 class Address(NamedTuple):
-    """An address of a device. `is_lasting`: its scope is global, and it is no temporary address of IPv6."""
+    """An address of a device. `is_lasting`: its scope is global, and it is no temporary address of IPv6.
+
+    `is_stable`: it is also neither secondary nor deprecated, and no other host has it.
+    """
 
     device: int
     address: str
     bits: int
     is_lasting: bool = False
+    is_stable: bool = False
 
 
 class DeviceRoute(NamedTuple):
@@ -50,8 +55,10 @@ def addresses() -> Iterator[Address]:
         if family in _FAMILIES.values():
             fields = dict(attributes(body[_ADDRESS.size :]))
             is_temporary = family == socket.AF_INET6 and flags & _TEMPORARY
+            # On a point-to-point link, IFA_ADDRESS is that of the far end.
             address = ip_address(fields.get(_IFA_LOCAL) or fields[_IFA_ADDRESS])
-            yield Address(device, str(address), bits, not scope and not is_temporary)
+            is_lasting = not scope and not is_temporary
+            yield Address(device, str(address), bits, is_lasting, is_lasting and not flags & _UNSTABLE)
 
 
 def routes(*, only_default: bool = False) -> Iterator[DeviceRoute]:

@@ -199,7 +199,7 @@ class SwitchState:
         has_meters = {meter.key: meter for meter in meters}
         wants_meters = {key: entry.meter for key, entry in self._meters.items()}
         difference = Touched(
-            wrong, _different(has_groups, wants_groups), _different(has_meters, wants_meters)
+            wrong, differing_keys(has_groups, wants_groups), differing_keys(has_meters, wants_meters)
         )
         self._loose_groups.clear()
         self._loose_meters.clear()
@@ -349,7 +349,7 @@ class SwitchState:
         return is_loose_flow or key in self._loose_groups or key in self._loose_meters
 
 
-def _different(has: Mapping[Id, object], wants: Mapping[Id, object]) -> set[Id]:
+def differing_keys(has: Mapping[Id, object], wants: Mapping[Id, object]) -> set[Id]:
     return {id for id in has.keys() | wants.keys() if has.get(id) != wants.get(id)}
 
 

@@ -26,6 +26,7 @@ from plait.model.view.view import METER
 from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
+from plait.reconcile.switch import differing_keys
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.oxm import match
 from plait.wire.openflow.text import instructions_text, match_text
@@ -206,7 +207,7 @@ class Inspection(Part):
                     (compiler.groups, fresh.groups),
                     (compiler.meters, fresh.meters),
                 )
-                for key in _differing_keys(dict(current), dict(now))
+                for key in differing_keys(dict(current), dict(now))
             ),
             *(f"missing on the switch: {Flow(key, b'')}" for key in wanted.keys() - has.keys()),
             *(
@@ -221,11 +222,11 @@ class Inspection(Part):
             ),
             *(
                 f"different on the switch: {_key_text(id)}"
-                for id in _differing_keys({id: e.group for id, e in compiler.groups.items()}, has_groups)
+                for id in differing_keys({id: e.group for id, e in compiler.groups.items()}, has_groups)
             ),
             *(
                 f"different on the switch: {_key_text(key)}"
-                for key in _differing_keys({key: e.meter for key, e in compiler.meters.items()}, has_meters)
+                for key in differing_keys({key: e.meter for key, e in compiler.meters.items()}, has_meters)
             ),
         ]
         return {
@@ -275,10 +276,6 @@ def _key_text(key: EntryKey) -> str:
     if isinstance(key, bytes):
         return str(Flow(key, b""))
     return f"group {key}" if isinstance(key, int) else f"meter {key.id}"
-
-
-def _differing_keys(one: dict[Any, Any], other: dict[Any, Any]) -> set[Any]:
-    return {key for key in one.keys() | other.keys() if one.get(key) != other.get(key)}
 
 
 def _describe_flow(key: bytes, entry: FlowEntry) -> JsonObject:

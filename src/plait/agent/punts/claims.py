@@ -8,7 +8,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.dispatch import Punted
-from plait.agent.punts.learning import Learning
+from plait.agent.punts.learning import Learning, is_announced
 from plait.model.entities import Endpoint, Port
 from plait.model.topology import host_prefix
 from plait.model.view.autoconfiguration import is_link_local
@@ -110,7 +110,7 @@ class Claims:
                 rivals.discard(rival)
             elif rival not in rivals:
                 rivals.add(rival)
-                if self._is_announced(port.id, address):
+                if is_announced(self._engine.view, port.id, address):
                     lost.append((port.id, address))
         return lost
 
@@ -120,11 +120,6 @@ class Claims:
         for claim in view.all(Claim):
             if (port := view.get(Port, claim.port)) is not None:
                 yield from ((port, address) for address in claim.ips)
-
-    def _is_announced(self, port: str, address: str) -> bool:
-        """Whether the plane has returned this host's own announcement."""
-        announced = self._engine.view.get(Endpoint, port)
-        return announced is not None and announced.host == self._engine.view.host and address in announced.ips
 
     def _claimants(self, network: str, address: str) -> set[str]:
         """Own ports that claim an address of a network."""

@@ -43,6 +43,7 @@ from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, LearnedAddresses
+from plait.model.view.view import View
 from plait.protocols.identity import service_mac
 from plait.protocols.token_buckets import TokenBuckets
 from plait.store.api import Reader
@@ -248,7 +249,7 @@ class Learning(Part):
                     id, mac = self._held.get((holder.network, address), ("", ""))
                     port = self._engine.view.get(Port, id)
                     if port is not None and key.id != id and self._is_movable(port, key, address):
-                        if self._is_announced(id, address):
+                        if is_announced(self._engine.view, id, address):
                             log.info("address has moved to another endpoint", port=id, address=address)
                             yield id, address
                     elif port is not None and self._must_yield(port, address, mac, key):
@@ -324,11 +325,6 @@ class Learning(Part):
     def _is_earlier(self, port: Port, address: str) -> bool:
         return Lens(self._engine.view).is_earlier(port.network, address)
 
-    def _is_announced(self, port: str, address: str) -> bool:
-        """Whether the reach plane has returned this host's announcement of an address."""
-        announced = self._engine.view.get(Endpoint, port)
-        return announced is not None and announced.host == self._engine.view.host and address in announced.ips
-
     def _is_movable(self, port: Port, other: Key, address: str) -> bool:
         """Whether an address may move between a port and its `other` holder; see rule 4."""
         endpoint = self._engine.view.endpoint(other.id) if other.kind == "station" else None
@@ -357,3 +353,9 @@ def _without(known: _Addresses, ended: Collection[str]) -> _Addresses:
 
 def _change(port: str, addresses: _Addresses) -> Change:
     return Change(LearnedAddresses, port, LearnedAddresses(port, addresses) if addresses else None)
+
+
+def is_announced(view: View, port: str, address: str) -> bool:
+    """Whether the reach plane has returned this host's announcement of an address."""
+    announced = view.get(Endpoint, port)
+    return announced is not None and announced.host == view.host and address in announced.ips

@@ -100,9 +100,7 @@ def _removal(index: SwitchIndex, bridge: str, name: str) -> list[Operation]:
 
 def _creation(index: SwitchIndex, bridge: str, application: Application) -> list[Operation]:
     name = application.member.bridge
-    taken = {
-        number for each in index.on_bridge(bridge) for number in (each.ofport, each.ofport_request) if number
-    }
+    taken = index.taken_ofports(bridge)
     ours: list[dict[str, Any]] = []
     theirs: list[dict[str, Any]] = []
     for port, (near, far) in zip(application.member.ports, _ENDS, strict=True):

@@ -24,7 +24,7 @@ def plan_collectors(index: SwitchIndex, bridge: str, collectors: Collection[Coll
         return []
     existing = {each.name: each for each in index.owned(index.collectors, bridge)}
     wanted = {str(row["name"]): row for row in map(_row, sorted(collectors))}
-    taken = {number or 0 for each in index.on_bridge(bridge) for number in (each.ofport, each.ofport_request)}
+    taken = index.taken_ofports(bridge)
     operations: list[Operation] = []
     missing: list[dict[str, Any]] = []
     for name, row in wanted.items():

@@ -43,7 +43,6 @@ from plait.net.vswitch.types import (
     BridgeInfo,
     Interface,
     InterfaceProblem,
-    Link,
     PeerPort,
     PlugFailure,
     PlugRequest,
@@ -268,10 +267,6 @@ class Vswitch:
         before = self.attachments()
         self._note(differences)
         return before != self._report.attachments.current
-
-    def links(self) -> dict[str, Link]:
-        """Port id -> MTU and state of its device."""
-        return dict(self._report.links.current)
 
     def owned_port_ids(self) -> frozenset[str]:
         """The ports that Plait plugged in here, attached or not. These are the ones that `unplug` removes."""

@@ -149,6 +149,15 @@ class SwitchIndex:
         """The bridge's interfaces."""
         return map(self.interfaces.__getitem__, self._on_bridge.get(bridge, ()))
 
+    def taken_ofports(self, bridge: str) -> set[int]:
+        """Return the OpenFlow port numbers that the bridge's interfaces have or request."""
+        return {
+            number
+            for port in self.on_bridge(bridge)
+            for number in (port.ofport, port.ofport_request)
+            if number
+        }
+
     def owned(self, names: Iterable[str], bridge: str) -> Iterator[Interface]:
         """Yield those of these interfaces that Plait has created on the bridge, sorted by name."""
         found = (self.interfaces[name] for name in sorted(names))

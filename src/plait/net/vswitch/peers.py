@@ -29,8 +29,7 @@ def plan_peers(index: SwitchIndex, bridge: str, peers: Sequence[PeerPort]) -> li
     wanted = {str(row["name"]): row for peer in peers for row in _ends(bridge, peer)}
     # A foreign interface of that name stays; Open vSwitch could have only one of the two.
     missing = [name for name in wanted if name not in index.interfaces]
-    taken = {each.ofport_request or 0 for each in index.on_bridge(bridge)}
-    taken |= {each.ofport or 0 for each in index.on_bridge(bridge)}
+    taken = index.taken_ofports(bridge)
     rows: list[dict[str, Any]] = []
     number: int | None = None
     for name in missing:

@@ -70,9 +70,7 @@ def plan_plug(index: SwitchIndex, bridge: str, requests: Sequence[PlugRequest]) 
     the device again, under the same port number.
     """
     uuid = index.bridges[bridge][0]
-    taken = {
-        number for port in index.on_bridge(bridge) for number in (port.ofport, port.ofport_request) if number
-    }
+    taken = index.taken_ofports(bridge)
     corrections: list[Operation] = []
     added: list[dict[str, Any]] = []
     removed: list[Uuid] = []

@@ -20,7 +20,6 @@ from plait.net.vswitch.types import (
     BridgeInfo,
     Interface,
     InterfaceProblem,
-    Link,
     PortIo,
     SwitchChange,
 )
@@ -73,12 +72,11 @@ class ReportedValues(Generic[Key, Value]):
 
 
 class Report:
-    """The state of one bridge for its owner: attachments, links, tunnels and problems."""
+    """The state of one bridge for its owner: attachments, tunnels and problems."""
 
     def __init__(self, index: SwitchIndex, bridge: str) -> None:
         self.bridge = bridge
         self.attachments: ReportedValues[str, Attachment] = ReportedValues()
-        self.links: ReportedValues[str, Link] = ReportedValues()
         self.problems: ReportedValues[str, InterfaceProblem] = ReportedValues()
         self._index = index
         self._released: set[str] = set()
@@ -163,7 +161,6 @@ class Report:
     def next_change(self) -> SwitchChange | None:
         """Return the difference from the last report; None if there is none."""
         attached, detached = self.attachments.take()
-        links, _ = self.links.take()
         problems, solved = self.problems.take()
         bridge = self._index.bridge_info(self.bridge)
         tunnels = tunnel_ofports(self._index, self.bridge)
@@ -176,7 +173,6 @@ class Report:
         change = SwitchChange(
             attached=attached,
             detached=detached,
-            links=links,
             problems=problems,
             solved=solved,
             released=tuple(sorted(self._released)),
@@ -212,10 +208,8 @@ class Report:
             or (first.is_exchanged and self._index.datapath_type(self.bridge) == USERSPACE)
         ):
             self.attachments.put(port_id, None)
-            self.links.put(port_id, None)
         else:
             self.attachments.put(port_id, Attachment(port_id, first.name, first.ofport, first.machine))
-            self.links.put(port_id, Link(port_id, first.mtu_bytes, first.is_up))
 
     def _problem_of(self, name: str) -> InterfaceProblem | None:
         interface = self._index.interfaces.get(name)

@@ -28,8 +28,7 @@ def plan_tunnels(index: SwitchIndex, bridge: str, tunnels: Sequence[TunnelPort])
 
     Raises SwitchMisconfigured.
     """
-    taken = {each.ofport or 0 for each in index.on_bridge(bridge)}
-    taken |= {each.ofport_request or 0 for each in index.on_bridge(bridge)}
+    taken = index.taken_ofports(bridge)
     corrections: list[Operation] = []
     missing: list[dict[str, Any]] = []
     datapath_type = index.datapath_type(bridge)

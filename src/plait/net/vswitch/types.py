@@ -178,15 +178,6 @@ class Attachment:
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
-    """An attached port's device: its MTU (None until known), and whether it has a carrier and is set up."""
-
-    port_id: str
-    mtu_bytes: int | None
-    is_up: bool
-
-
-@dataclass(frozen=True, slots=True)
 class InterfaceProblem:
     """Open vSwitch can't use a device; `port_id` None for one that is no port's."""
 
@@ -209,7 +200,6 @@ class SwitchChange:
 
     attached: tuple[Attachment, ...] = ()
     detached: tuple[str, ...] = ()
-    links: tuple[Link, ...] = ()
     problems: tuple[InterfaceProblem, ...] = ()
     solved: tuple[str, ...] = ()
     released: tuple[str, ...] = ()
