@@ -66,7 +66,7 @@ def test_the_file_moves_bridges_and_names_all_that_stays(plait, write: Write) ->
 networks:
   back:
     driver: plait
-    driver_opts: !override {com.docker.network.bridge.enable_icc: "false", plait.network: myshop_back}
+    driver_opts: !override {com.docker.network.bridge.enable_icc: 'false', plait.network: myshop_back}
     ipam: {driver: plait}
   default:
     driver: plait
@@ -97,7 +97,7 @@ def test_a_service_in_networks_of_ipv6_alone_gets_the_resolver_of_ipv6() -> None
         {"web": Service(dns=("2001:db8::53",), networks={"a": None})},
         {"a": Network("a", enable_ipv4=False)},
     )
-    assert '["fd70:6c61:6974:53::53", "2001:db8::53"]' in dns_lines(Config("shop", services, networks))[-1]
+    assert "['fd70:6c61:6974:53::53', '2001:db8::53']" in dns_lines(Config("shop", services, networks))[-1]
 
 
 def test_its_own_output_among_the_files_changes_nothing(plait, write: Write) -> None:
