@@ -113,46 +113,84 @@ def decoded(content: bytes, file: str) -> Recording:
 
 
 def merged(recordings: Iterable[Recording]) -> Recording:
-    """Return one recording for several of one project. Raises Invalid."""
-    parts = sorted(recordings, key=lambda each: each.ended)
-    if len(projects := sorted({each.project for each in parts})) > 1:
+    """Return one recording for several of one project. Raises Invalid.
+
+    For example, Monday's has 3 connections from web to db, and Tuesday's has 2. The result has one entry with
+    5, and both endpoints as they were on Tuesday. Anything beyond the limits is counted in `missed`.
+    """
+    parts = sorted(recordings, key=lambda part: part.ended)
+    if len(projects := sorted({part.project for part in parts})) > 1:
         raise Invalid(f"the recordings are of the projects {projects[0]!r} and {projects[1]!r}", "use one's")
-    whole = Recording(project=projects[0], began=min(each.began for each in parts), ended=parts[-1].ended)
-    missed = Counter[str]()
+    whole = _summed(parts)
+    missed = Counter(whole.missed)
+
+    endpoints = _endpoints(parts)
+    whole.endpoints = endpoints[:MAX_ENDPOINTS]
+    # Not a sum, because the same endpoints may be left out by every merge.
+    missed[_NO_ROOM] = max(missed[_NO_ROOM], len(endpoints) - MAX_ENDPOINTS)
+    needed = {*parts[-1].groups, *(name for endpoint in whole.endpoints for name in endpoint.member.groups)}
+    whole.groups = {name: containers for name, containers in whole.groups.items() if name in needed}
+
+    known = {endpoint.member.node for endpoint in whole.endpoints}
+    whole.connections, left_out = _connections(parts, known)
+    missed["connections beyond the limits of a recording"] += left_out
+    whole.lookups, left_out = _lookups(parts, known)
+    missed["lookups beyond the limits of a recording"] += left_out
+
+    for node in known:
+        del missed[UNSEEN + node.name]  # Another part has seen a container of this service.
+    whole.missed = {what: count for what, count in missed.items() if count > 0}
+    return whole
+
+
+def _summed(parts: Sequence[Recording]) -> Recording:
+    """Return a recording with the sums of the parts' times and counts. A later part's settings win."""
+    latest = parts[-1]
+    whole = Recording(
+        project=latest.project,
+        began=min(part.began for part in parts),
+        ended=latest.ended,
+        allowed_lookups=latest.allowed_lookups,
+    )
+    span_s = max(0, whole.ended - whole.began)
     for part in parts:
-        whole.watched_s = min(whole.watched_s + part.watched_s, max(0, whole.ended - whole.began))
+        whole.watched_s = min(whole.watched_s + part.watched_s, span_s)  # Parts may overlap.
         whole.lost_s += part.lost_s
-        whole.silent_s |= {host: whole.silent_s.get(host, 0) + each for host, each in part.silent_s.items()}
+        for host, seconds in part.silent_s.items():
+            whole.silent_s[host] = whole.silent_s.get(host, 0) + seconds
+        for what, count in part.missed.items():
+            whole.missed[what] = whole.missed.get(what, 0) + count
         whole.groups |= part.groups
         whole.own_addresses |= part.own_addresses
-        missed.update(part.missed)
-    whole.endpoints = _endpoints(parts)
-    missed[_NO_ROOM] = max(missed[_NO_ROOM], len(whole.endpoints) - MAX_ENDPOINTS)
-    del whole.endpoints[MAX_ENDPOINTS:]
-    needed = {*parts[-1].groups, *(name for each in whole.endpoints for name in each.member.groups)}
-    whole.groups = {name: each for name, each in whole.groups.items() if name in needed}
-    known, sizes = {each.member.node for each in whole.endpoints}, Counter[Node]()
-    for each in _joined(_generalised(_joined(each for part in parts for each in part.connections))):
-        inside = [end for end in (each.edge.source, each.edge.destination) if not end.is_outside]
-        has_room = len(whole.connections) < MAX_CONNECTIONS and known.issuperset(inside)
-        if inside and has_room and sizes[inside[0]] < MAX_OF_NODE:
-            sizes[inside[0]] += 1
-            whole.connections.append(each)
-        else:
-            missed["connections beyond the limits of a recording"] += each.count
-    whole.allowed_lookups, sizes = parts[-1].allowed_lookups, Counter[Node]()
-    for node, name in dict.fromkeys(
-        lookup for part in parts for lookup in part.lookups if lookup[0] in known
-    ):
-        if len(whole.lookups) < MAX_CONNECTIONS and sizes[node] < MAX_OF_NODE:
-            sizes[node] += 1
-            whole.lookups.append((node, name))
-        else:
-            missed["lookups beyond the limits of a recording"] += 1
-    for node in known:
-        del missed[UNSEEN + node.name]
-    whole.missed = dict(+missed)
     return whole
+
+
+def _connections(parts: Sequence[Recording], known: set[Node]) -> tuple[list[Connection], int]:
+    """Return the connections of `known` endpoints that fit into the limits, and the count of all others."""
+    exact = _joined(connection for part in parts for connection in part.connections)
+    kept: list[Connection] = []
+    per_node, left_out = Counter[Node](), 0
+    for connection in _joined(_generalised(exact)):  # Generalising makes further edges equal.
+        inside = [end for end in (connection.edge.source, connection.edge.destination) if not end.is_outside]
+        is_known = bool(inside) and known.issuperset(inside)
+        if is_known and len(kept) < MAX_CONNECTIONS and per_node[inside[0]] < MAX_OF_NODE:
+            per_node[inside[0]] += 1
+            kept.append(connection)
+        else:
+            left_out += connection.count
+    return kept, left_out
+
+
+def _lookups(parts: Sequence[Recording], known: set[Node]) -> tuple[list[tuple[Node, str]], int]:
+    """Return the lookups of `known` endpoints that fit into the limits, and the number that does not."""
+    distinct = dict.fromkeys((node, name) for part in parts for node, name in part.lookups if node in known)
+    kept: list[tuple[Node, str]] = []
+    per_node = Counter[Node]()
+    for node, name in distinct:
+        if len(kept) < MAX_CONNECTIONS and per_node[node] < MAX_OF_NODE:
+            per_node[node] += 1
+            kept.append((node, name))
+    return kept, len(distinct) - len(kept)
 
 
 def _endpoints(parts: Sequence[Recording]) -> list[Endpoint]:
