@@ -64,7 +64,6 @@ class IntentFeed(Part):
         replica: Replica | None = None,
     ) -> None:
         self._living = living or partial(living_hosts, store, assumed_alive=tuple(engine.view.all(LiveHost)))
-        self._store = store
         self._engine = engine
         self._interest = interest
         self._on_store = on_store

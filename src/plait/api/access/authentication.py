@@ -127,3 +127,26 @@ def _expired(token: Token) -> Unauthenticated:
     return Unauthenticated(
         f"token {token.name!r} has expired", "an admin can create a new one with 'plait api token create'"
     )
+
+
+class OpenLimit:
+    """Limits the `things` that are open at once, like "connections", for each caller and for the server."""
+
+    def __init__(self, things: str, *, of_caller: int, in_all: int) -> None:
+        self._things = things
+        self._of_caller = of_caller
+        self._in_all = in_all
+        self._open = Counter[str]()
+
+    @contextmanager
+    def counted(self, caller: str) -> Iterator[None]:
+        """Count one as open inside the block. Raises TooMany."""
+        if self._open[caller] >= self._of_caller:
+            raise TooMany(f"{caller!r} has {self._of_caller} {self._things} open", "close some")
+        if self._open.total() >= self._in_all:
+            raise TooMany(f"the server has {self._in_all} {self._things} open", "try again")
+        self._open[caller] += 1
+        try:
+            yield
+        finally:
+            self._open -= Counter([caller])

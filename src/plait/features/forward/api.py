@@ -7,16 +7,15 @@ Rule 3: the audit log has one line for each connection, at its end, and one for 
 
 import asyncio
 import time
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from plait.api.access.audit import AuditEntry, AuditLog
+from plait.api.access.authentication import OpenLimit
 from plait.api.access.tokens import Caller
-from plait.api.problems import EXPECTED, Malformed, Refusal, TooMany
+from plait.api.problems import EXPECTED, Malformed, Refusal
 from plait.api.rest.operations import refuse_unknown
 from plait.api.rights import check_writer
 from plait.api.websocket import AdmittedSocket, SocketHandler
@@ -63,7 +62,7 @@ class ForwardHandler(SocketHandler):
 
     def __init__(self, settings: Context, store: Store, audit: AuditLog) -> None:
         super().__init__(settings, store, audit)
-        self._open = Counter[str]()
+        self._open = OpenLimit("connections", of_caller=MAX_CONNECTIONS_OF_TOKEN, in_all=MAX_CONNECTIONS)
 
     async def handle(self, admitted: AdmittedSocket) -> None:
         query = self._query(admitted)
@@ -74,7 +73,7 @@ class ForwardHandler(SocketHandler):
             await self._check(admitted, query, entry, report)
             return
         began = time.monotonic()
-        with self.audit.recording(entry), self._counted(admitted.caller):
+        with self.audit.recording(entry), self._open.counted(admitted.caller.name):
             _, agent = await self._connect(admitted.caller, query, report)
             with closing(agent):
                 report.end = "interrupted"
@@ -88,7 +87,7 @@ class ForwardHandler(SocketHandler):
     ) -> None:
         """Answer with the present target, without a connection to it."""
         try:
-            with self._counted(admitted.caller):
+            with self._open.counted(admitted.caller.name):
                 target, agent = await self._connect(admitted.caller, query, report)
         except EXPECTED:
             with self.audit.recording(entry):
@@ -113,19 +112,6 @@ class ForwardHandler(SocketHandler):
             raise Malformed("the query can't be read", "write it like ?target=db&port=5432, each field once")
         project = fields.get("project") or admitted.caller.project or self.settings.project
         return _Query(fields["target"], tcp_port(fields["port"]), project, "check" in fields)
-
-    @contextmanager
-    def _counted(self, caller: Caller) -> Iterator[None]:
-        """Count a connection as open inside the block. Raises TooMany."""
-        if self._open[caller.name] >= MAX_CONNECTIONS_OF_TOKEN:
-            raise TooMany(f"{caller.name!r} has {MAX_CONNECTIONS_OF_TOKEN} connections open", "close some")
-        if self._open.total() >= MAX_CONNECTIONS:
-            raise TooMany(f"the server has {MAX_CONNECTIONS} connections open", "try again")
-        self._open[caller.name] += 1
-        try:
-            yield
-        finally:
-            self._open -= Counter([caller.name])
 
 
 class _ClientChannel(Channel):

@@ -6,16 +6,16 @@ Rule 2: the audit log has one line for each request, at its end, also for a refu
 
 import json
 import time
-from collections import Counter
-from collections.abc import AsyncGenerator, Iterator
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 
 from starlette.datastructures import QueryParams
 
 from plait.api.access.audit import AuditEntry, AuditLog
-from plait.api.access.tokens import Caller, Role
+from plait.api.access.authentication import OpenLimit
+from plait.api.access.tokens import Role
 from plait.api.http import AdmittedRequest
-from plait.api.problems import Malformed, TooMany, Unavailable
+from plait.api.problems import Malformed, Unavailable
 from plait.api.rest.handlers import refuse_misplaced
 from plait.api.rights import check_writer
 from plait.api.streams import StreamHandler
@@ -44,7 +44,7 @@ class LogHandler(StreamHandler):
 
     def __init__(self, settings: Context, store: Store, audit: AuditLog) -> None:
         super().__init__(settings, store, audit)
-        self._open = Counter[str]()
+        self._open = OpenLimit("requests for logs", of_caller=MAX_REQUESTS_OF_TOKEN, in_all=MAX_REQUESTS)
 
     async def events(self, admitted: AdmittedRequest) -> AsyncGenerator[bytes, None]:
         refuse_misplaced(admitted, query=self.fields)
@@ -53,7 +53,7 @@ class LogHandler(StreamHandler):
         options = [f"--{name}={value}" for name, value in fields.items() if name not in ("name", "project")]
         entry = AuditEntry(caller, admitted.address, project, ["logs", *options, *query.names])
         entry.details["logs"] = []
-        with self.audit.recording(entry), self._counted(caller):
+        with self.audit.recording(entry), self._open.counted(caller.name):
             check_writer(caller, project)
             try:
                 selection = await select(self.store, query.names, Scope(project, caller.role is Role.ADMIN))
@@ -68,19 +68,6 @@ class LogHandler(StreamHandler):
                 async for event in events:
                     frame = ":" if event is None else f"event: {event['type']}\ndata: {json.dumps(event)}"
                     yield f"{frame}\n\n".encode()
-
-    @contextmanager
-    def _counted(self, caller: Caller) -> Iterator[None]:
-        """Count a request as open inside the block. Raises TooMany."""
-        if self._open[caller.name] >= MAX_REQUESTS_OF_TOKEN:
-            raise TooMany(f"{caller.name!r} has {MAX_REQUESTS_OF_TOKEN} requests for logs open", "close some")
-        if self._open.total() >= MAX_REQUESTS:
-            raise TooMany(f"the server has {MAX_REQUESTS} requests for logs open", "try again")
-        self._open[caller.name] += 1
-        try:
-            yield
-        finally:
-            self._open -= Counter([caller.name])
 
 
 def _query(fields: QueryParams) -> LogQuery:
