@@ -111,7 +111,6 @@ async def test_a_start_is_repeated_with_growing_pauses_until_its_obstacle_is_gon
 @on_host
 async def test_a_refusal_without_a_note_is_recognized_by_its_text(host, docker):
     errors = {
-        "old-relay": "remote: no controller serves Docker on this host: see 'plait status'",
         "old-agent": "remote: no memory; Plait tries again, if it is to restart",
         "absent": 'plugin "plait" not found',
         "silent": "dial unix /run/docker/plugins/plait.sock: connect: connection refused",

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from tests.earlier import unpack
+from tests.releases.replay import LAST_RELEASE
 from tests.support.libraries import PreloadedLibrary
 from tests.support.ports import free_port
 from tests.unit.features.encryption.test_mesh_relay import ONE, TWO, handshake
@@ -144,7 +145,7 @@ def install(folder: Path, name: str) -> Path:
 
 
 @pytest.mark.usefixtures("library")
-@pytest.mark.parametrize("former", ["this version", "d9f6a7ed"])
+@pytest.mark.parametrize("former", ["this version", LAST_RELEASE.name])
 def test_the_port_relay_loads_an_upgrade_once_and_keeps_its_client(tmp_path, monkeypatch, former):
     folder = tmp_path / "src"
     monkeypatch.setattr(own_modules, "_ROOT", folder)

@@ -19,7 +19,6 @@ from itertools import product
 from typing import NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from plait.apps.address_backends import local_owner
 from plait.apps.balance import is_healthy, unchecked_backend_keys
@@ -50,16 +49,6 @@ class Mapping(msgspec.Struct, frozen=True):
 
     owner: str
     connections: tuple[FlushConnections, ...]
-
-    def narrows(self, saved: "Mapping") -> bool:
-        """Return whether `saved` is this translation as agents before 0.5.0 recorded it.
-
-        They selected a floating IP's published port by its number alone. That translation has not ended.
-        """
-        if any(flush.original.dst is None for flush in self.connections):
-            return False
-        by_number = (replace(flush, original=replace(flush.original, dst=None)) for flush in self.connections)
-        return self.owner == saved.owner and set(by_number) <= set(saved.connections)
 
 
 class Translations:

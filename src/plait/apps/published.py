@@ -566,10 +566,6 @@ def _backend_choice_flows(
         established_path = receiver.path(lens) if receiver and keeps_connections else None
         if established_path is not None:
             yield EnterSlotTable.LABELLED.flow(match(**service_match, ct_label=label), established_path)
-            for slot in () if target.slot in paths else backend.slots:
-                yield EnterSlotTable.UNLABELLED.flow(
-                    match(**service_match, **LINK.is_(slot), **_BALANCED_MATCH, ct_label=0), established_path
-                )
     paths, failover = with_failover(
         lens,
         backends,

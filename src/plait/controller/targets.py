@@ -3,7 +3,7 @@
 A target is an address like `ssl:192.0.2.1:6640`. A *given* target is one of a switch that no member has: the
 address of a NAT in front of a controller, or a retired or former address that the switch may still need.
 
-Rule 1: a switch learns every member that is not outdated, also one that is down. It loses retired targets:
+Rule 1: a switch learns every member, also one that is down. It loses retired targets:
 those of retired members, and a member's former one once the switch is connected by the present one.
 Rule 2: a switch keeps a target at all times, because Open vSwitch flushes the flows of a bridge that gets its
 first controller or loses its last.
@@ -23,7 +23,7 @@ from plait.intent.cluster.host_states import Pool
 class Roster:
     """The pool's targets for one host. It connects to the `called`.
 
-    `running`, `outdated` and `reused` are among `members`. `reused` would be retired, but for a successor.
+    `running` and `reused` are among `members`. `reused` would be retired, but for a successor.
     `moved`: the former targets of `members`, each with the present one.
     """
 
@@ -31,7 +31,6 @@ class Roster:
     running: frozenset[str] = frozenset()
     called: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
-    outdated: frozenset[str] = frozenset()
     reused: frozenset[str] = frozenset()
     moved: frozenset[tuple[str, str]] = frozenset()
 
@@ -69,9 +68,8 @@ class TargetChange:
 def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
     """Return the rosters of these hosts."""
     members = pool.present_members()
-    running = [members[name].targets for name in pool.controllers if not members[name].is_outdated]
+    running = [members[name].targets for name in pool.controllers]
     active = [member.targets for member in members.values() if not member.is_retired]
-    outdated = [member.targets for member in members.values() if member.is_outdated and not member.is_retired]
     retired = [targets for member in members.values() for targets in member.obsolete]
     moved = [(old, each.targets) for each in members.values() if not each.is_retired for old in each.former]
     called: dict[str, tuple[set[str], set[str]]] = {host: (set(), set()) for host in hosts}
@@ -88,7 +86,6 @@ def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
             frozenset(targets[protocol] for targets in running),
             frozenset(called[host][protocol]),
             frozenset(targets[protocol] for targets in retired) - in_use,
-            frozenset(targets[protocol] for targets in outdated if targets not in running),
             frozenset(targets[protocol] for targets in retired) & in_use,
             frozenset((old[protocol], new[protocol]) for old, new in moved),
         )
@@ -120,7 +117,7 @@ def change_of(rows: Collection[TargetRow], roster: Roster, overdue: Set[str]) ->
     stands_for = reached | doubles
     if len(stands_for) < len(present - roster.members):  # Otherwise each given target leads to one of these.
         stands_for = stands_for.union(*(row.stands_for for row in given))
-    missing = roster.members - roster.outdated - present - reached - stands_for.difference(moving.values())
+    missing = roster.members - present - reached - stands_for.difference(moving.values())
     # A switch reports a new connection some seconds late, and a retired address may be its only path.
     is_in_use = len(reached) > paths
     return TargetChange(

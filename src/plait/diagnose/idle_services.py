@@ -37,13 +37,6 @@ class IdleServices:
         self._projects = compose_projects(containers.records, applications)
         self._placed = {ProjectName(one.project, one.name): one for one in applications}
         self._failed = {(project, workload) for _, project, workload in reports.failures}
-        self._running = {
-            key
-            for of_host in reports.services.values()
-            for key, report in of_host.items()
-            if report.state in (RunState.RUNNING, RunState.STARTING)
-        }
-        """By project and workload. Older agents report these, but no containers."""
 
     def notices(self) -> Iterator[Problem]:
         for key, services in self._projects.items():
@@ -65,7 +58,7 @@ class IdleServices:
         """Yield the services that run nowhere, with the containers that may start."""
         application = self._placed.get(key)
         for service, records in self._projects.get(key, {}).items():
-            if any(map(runs, records)) or (key.project, f"{key.name}/{service}") in self._running:
+            if any(map(runs, records)):
                 continue
             placed = application.service_named(service) if application else None
             startable = [record for record in records if not (placed and placed.is_refused_on(record.host))]

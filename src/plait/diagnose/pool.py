@@ -43,7 +43,7 @@ def _controller_notices(pool: Pool) -> Iterator[Problem]:
         if (running := pool.controllers.get(name)) is None:
             if not member.is_retired:
                 yield fault_kinds.CONTROLLER_DOWN(controller=name).of("controller", name)
-        elif not member.is_outdated and (absent := connected.difference(running.callers)):
+        elif absent := connected.difference(running.callers):
             targets = " and ".join(target.removeprefix("ssl:") for target in member.targets)
             fault = fault_kinds.CONTROLLER_UNREACHED(hosts=some("host", sorted(absent)), targets=targets)
             yield fault.of("controller", name)

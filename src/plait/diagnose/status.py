@@ -144,8 +144,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             return
         for problem in (*health.problems, *health.notices):
             if not problem.peer and problem.kind not in _OF_PROJECTS:
-                is_notice = problem.is_notice or problem.code in fault_kinds.NOTICES
-                yield replace(problem, kind="host", name=name, project=None, is_notice=is_notice)
+                yield replace(problem, kind="host", name=name, project=None)
 
     @property
     def port_counts(self) -> tuple[str, ...]:

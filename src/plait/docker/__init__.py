@@ -6,7 +6,6 @@ adoption/    replaces Docker's bridges under running containers, and restores th
 compose/     moves the services of a Compose project between hosts
 swarm/       follows a swarm's networks and services, and gives its tasks their addresses
 traefik/     gives Traefik the routes of all hosts
-legacy/      the parts that only projects of earlier versions need
 
 `net/docker` is the client of Docker's API, and `frontends/engines` has the parts that podman shares.
 """

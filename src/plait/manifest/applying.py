@@ -38,7 +38,7 @@ from plait.manifest.plan.expectations import is_expectation
 from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, orders, regrouping_order
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
 from plait.manifest.plan.verdicts import ProjectJudge
-from plait.manifest.plan.warnings import of_placements, of_reviews, other_ports
+from plait.manifest.plan.warnings import of_placements, of_reviews
 from plait.manifest.text.reading import Entry, SourceFile, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
@@ -208,7 +208,6 @@ class Applier:
         plan = await self._changes()
         self.check(plan.report)
         # This follows the check, because `--strict` has to accept the files that a release accepted.
-        plan.report["warnings"] += other_ports(self.statements, plan.before)
         plan.report["warnings"] += of_reviews(self.statements, self.intent, plan.before)
         plan.report["warnings"] += await of_placements(self.statements, self.intent)
         if any(map(is_expectation, self.statements)):

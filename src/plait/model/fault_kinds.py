@@ -929,10 +929,6 @@ RESTRICTION_IGNORED = FaultKind(
     "upgrade it, or end those that 'plait restrictions' lists",
 )
 
-NOTICES = frozenset(
-    kind.code for kind in globals().values() if isinstance(kind, FaultKind) and kind.is_notice
-)
-"""An older agent reports these codes among its problems."""
 
 # -- certificates
 

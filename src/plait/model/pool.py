@@ -19,7 +19,6 @@ HOST_FOLDER = "/etc/openvswitch/plait"
 WITHOUT_WATCH = "without-watch"
 """Among the abilities of a host that lacks the only reach plane of hosts without an agent."""
 _UNDERLAY_MTUS = range(1280, 65536)
-_WITHOUT_HOST_UPLINK = ("0.1.", "0.2.", "0.3.", "0.4.")
 
 _LACKS = (
     "health checks (its backends count as alive)",
@@ -125,7 +124,6 @@ class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
 
     `targets` are those for OVSDB and OpenFlow. `former` has its earlier ones, which switches may still have.
     `awaited`: the hosts that may still have its `obsolete` targets; these end with the last such host.
-    `is_outdated`: it has last run in a version before 0.5, whose takeover would open a host's egress.
     """
 
     kind: ClassVar[str] = "member of the controller pool"
@@ -135,7 +133,6 @@ class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
     former: tuple[tuple[str, str], ...] = ()
     is_retired: bool = False
     awaited: tuple[str, ...] = ()
-    is_outdated: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "controller")
@@ -158,5 +155,4 @@ class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
             targets=targets,
             former=tuple(former),
             awaited=tuple(sorted(awaited)) if former else (),
-            is_outdated=controller.version.startswith(_WITHOUT_HOST_UPLINK),
         )

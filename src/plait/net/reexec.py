@@ -90,11 +90,7 @@ def inherited_state() -> Any:
     if (descriptor := os.environ.pop(_STATE_VARIABLE, None)) is None:
         return None
     with open(int(descriptor)) as file:
-        state = json.load(file)
-    if not own_modules.has_current_code(os.environ):
-        # Version 0.2.0 notes no installation, so `renew` would wait in vain. The sockets stay inheritable.
-        reexec(state, ())
-    return state
+        return json.load(file)
 
 
 def inherited_socket(descriptor: int) -> socket.socket:

@@ -255,14 +255,11 @@ swarm_catalog = KeyPattern[str]("swarm-catalog/{swarm}")
 """The networks and services of a Docker swarm (its id), which only its managers can read."""
 SWARM_CATALOGS = swarm_catalog.prefix()
 
-# Agents of earlier versions use the other keys of a swarm.
 service_labels = KeyPattern[str]("swarm-labels/{swarm}")
-"""Labels for Plait of a swarm's services."""
-SERVICE_LABELS = service_labels.prefix()
-UNREAD_SERVICE_LABELS = service_labels("unread")
-"""Exists while a manager of a swarm could not read labels that a new task may have; the value is `{}`."""
+"""A copy of the catalog's labels, which only version 0.5.0 reads."""
 
 SWARM = ROOT + "swarm/"
+"""Nothing reads or writes these keys. Those that a store has end with their network."""
 
 
 def swarm_prefix(pool: str) -> str:

@@ -13,7 +13,6 @@ from tests.lab.outside.ways import exit_of
 from tests.support.flowwatch import FlowWatch
 from tests.support.meeting import unmet
 
-from plait.docker.swarm.catalog import SERVICE_ID
 from plait.intent import Intent, NotFound
 from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
@@ -25,7 +24,6 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import Network
 from plait.model.policy import CLOSED, Direction, Protocol
 from plait.store import keys
-from plait.store.api import Delete, Put, Write
 
 
 def test_containers_find_and_reach_each_other_across_hosts(
@@ -275,31 +273,6 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
     wait_until(lambda: problems(lab, "h1") == "ok", "the host's status follows")
     h1.docker("rm", "--force", "server")
     lab.frontend.run(lambda intent: intent.groups.delete("pinged"))
-
-
-@pytest.mark.slow
-@needs_store("the labels of a swarm's service")
-def test_a_task_is_closed_until_the_labels_of_its_service_are_known(
-    lab: Lab, engines: Engines, network: MakeNetwork
-) -> None:
-    web, h1, h2 = network(), engines["h1"], engines["h2"]
-
-    def note(write: Write) -> None:
-        """As a swarm's manager does, whose Docker does not answer."""
-        lab.frontend.run(lambda intent: intent.store.commit((), (write,)))
-
-    def answers(ping: str) -> bool:
-        return "1 packets received" in says(h2, "exec", "client", "ping", "-c", "1", "-W", "1", ping)
-
-    start(h2, web, "client")
-    note(Put(keys.UNREAD_SERVICE_LABELS, b"{}"))
-    task = start(h1, web, "task", f"--label={SERVICE_ID}=web")
-    wait_until(lambda: "could read its service's labels" in problems(lab, "h1"), "the status says why")
-    assert not answers(task)
-    note(Delete(keys.UNREAD_SERVICE_LABELS))
-    wait_until(lambda: answers(task), "it is open as soon as a manager has read them")
-    assert problems(lab, "h1") == "ok"
-    h1.docker("rm", "--force", "task")
 
 
 @pytest.mark.usefixtures("other_group")

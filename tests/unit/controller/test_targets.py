@@ -89,18 +89,6 @@ def test_a_former_address_stays_until_the_new_one_is_connected(state: str, was_c
     assert (change.added, change.removed) == (overdue, set())
 
 
-@pytest.mark.parametrize("is_running", [True, False])
-@pytest.mark.parametrize(("version", "is_learned"), [("0.4.0", False), ("0.5.0", True), ("0.40.0", True)])
-def test_no_switch_learns_an_earlier_version(version: str, is_learned: bool, is_running: bool) -> None:
-    one, two = (
-        Controller(name=f"c{n}", address=f"192.0.2.{n}", authority="", version=version) for n in (1, 2)
-    )
-    running = {"c1": one, "c2": two} if is_running else {"c1": one}
-    pool = rosters(Pool({}, running, {}, {}, {"c2": PoolMember.of(two, None)}), ["h1"])["h1"].ovsdb
-    change = change_of([TargetRow(one.ovsdb_target)], pool, set())
-    assert (bool(change.added), change.removed, change.noted) == (is_learned, set(), set())
-
-
 def test_a_switch_loses_a_double_at_the_second_sight_and_reports_what_it_lacks() -> None:
     ids = {target: Uuid(f"00000000-0000-0000-0000-00000000000{n}") for n, target in enumerate("xa")}
     found = [{"_uuid": id, "target": target, "is_connected": target == "x"} for target, id in ids.items()]

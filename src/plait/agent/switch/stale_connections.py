@@ -113,14 +113,7 @@ class Mappings(Part):
         now = self._translations.update(mapping_owners(self._engine.view))
         kept = self._saved_mappings()
         self._new = now - kept
-        new_by_owner = {mapping.owner: mapping for mapping in self._new}
-        narrowed = {
-            saved for saved in kept - now if (new := new_by_owner.get(saved.owner)) and new.narrows(saved)
-        }
-        self._gone = set(kept - now - narrowed)
-        if narrowed:
-            self._save_new_mappings()
-            self._forget(narrowed)
+        self._gone = set(kept - now)
 
     def _update(self) -> None:
         """Note the translations that were added or removed."""

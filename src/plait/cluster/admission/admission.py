@@ -89,7 +89,7 @@ async def admit(
 ) -> tuple[Admission, StoredJoinToken]:
     """Admit a host, and return its record and its token's. Raises NotPermitted, Taken, Invalid."""
     check_name(asked.host)
-    if not asked.is_limited or (not asked.takes_mesh and (await settings(store)).mesh_network):
+    if not (asked.is_limited and asked.takes_mesh):
         raise NotPermitted(
             f"host {asked.host!r} runs an older version of Plait than this manager", "upgrade it first"
         )

@@ -180,28 +180,24 @@ class Authorities(msgspec.Struct, frozen=True):
 
 
 class Admitted(msgspec.Struct, frozen=True):
-    """The settings that a member needs. `managers` are etcd's endpoints, as `address:port`.
+    """The settings that a member needs. `endpoints` are those of each manager's etcd, as `address:port`.
 
+    `managers` has one of each, because version 0.5.0 requires that field.
     `may_manage` is true if the host's token is a manager token. For the mesh's options, see
-    `ClusterSettings`. `user`: see `Admission`; "" from an earlier version.
+    `ClusterSettings`. `user`: see `Admission`; "" from version 0.5.0.
     """
 
     certificate: str
     authorities: str
     managers: list[str]
     encryption: str
+    endpoints: list[list[str]]
     may_manage: bool = False
     mesh_port: int | None = None
     mesh_network: str | None = None
     recovery: Recovery = Recovery()
     path_mtu_bytes: int | None = None
-    endpoints: list[list[str]] = []
     user: str = ""
-
-    @property
-    def by_manager(self) -> list[list[str]]:
-        """All endpoints of each manager. Earlier versions send and read only `managers`, with one each."""
-        return self.endpoints or [[manager] for manager in self.managers]
 
 
 class Authority(msgspec.Struct, frozen=True):

@@ -51,7 +51,7 @@ async def locate(token: Token) -> Token:
 
 async def find_store(files: Files, token: Token, admitted: Admitted) -> list[str]:
     """Return one etcd endpoint of each manager for a host that has just joined. Raises NotAdmitted."""
-    managers = admitted.by_manager
+    managers = admitted.endpoints
     known = [endpoint(at)[0] for manager in managers for at in manager]
     if token.address not in known and not any(
         [await reaching.answering(files, manager) for manager in managers]

@@ -68,7 +68,7 @@ async def renew(files: Files, now: float) -> None:
         question = AskToRenew(certificates.request(key).decode(), trusts=joining.trusted_by(files))
         admitted = await joining.ask_any(files, question, Admitted)
         files.host.write(Identity(admitted.certificate.encode(), key))
-    managers = await following.of_term(files, response.by_manager, response.recovery)
+    managers = await following.of_term(files, response.endpoints, response.recovery)
     if await reaching.follow(files, managers) or is_new:
         reason = _NEW_CAS if is_new else f"the managers are now at {', '.join(files.read().managers)}"
         services.restart_because(reason, services.AGENT, services.API)

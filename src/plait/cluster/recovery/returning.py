@@ -110,12 +110,12 @@ async def return_to(
     if (admitted := await _renew(files, token, trusted, returns=changes_term)) is None:
         say(f"ask {token.address} to admit host {here.host!r} again")
         admitted = await joining.ask_to_join(token, here.host, key, returns=True)
-    servers = {server for manager in admitted.by_manager for server in manager}
+    servers = {server for manager in admitted.endpoints for server in manager}
     is_voter = any(etcd.endpoint(files, address) in servers for address in here.etcd_addresses[:1])
     if here.is_manager and (changes_term or (admitted.certificate and not is_voter)):
         say(f"stop this former manager's etcd, whose data stays in {etcd.data(files).parent}")
         managing.step_down(files)
-    managers = await following.of_term(files, admitted.by_manager, theirs.recovery)
+    managers = await following.of_term(files, admitted.endpoints, theirs.recovery)
     has_moved = await reaching.follow(files, managers, trusted=admitted.authorities)
     if admitted.certificate:
         files.host.write(Identity(admitted.certificate.encode(), key))

@@ -85,9 +85,6 @@ class Conditions:
         """Note that a new bridge is being adopted, which Compose has made from the present files."""
         self._definitions.forget(network)
 
-    def of_files(self, adoption: Adoption) -> Fault | None:
-        return self._definitions.judge(adoption)
-
     async def _judge(self) -> list[Fault]:
         if not (self._adoptions.by_name or self._seen or self._definitions.sources):
             return []

@@ -107,7 +107,6 @@ class AdoptedNetworks(Part):
         return {
             "adopted": self._state,
             "adopt": self._adopt,
-            "adopted-in-files": self._in_files,
             "adopted-source": self._source,
             "adopted-files-read": self._files_read,
             "delete-adopted": self._delete,
@@ -216,14 +215,6 @@ class AdoptedNetworks(Part):
 
     async def _files_read(self, request: dict[str, Any]) -> None:
         await self._conditions.note_reading(read_call("adopted-files-read", request, FilesRead))
-
-    async def _in_files(self, request: dict[str, Any]) -> NetworkDefinition:
-        """Answer a command of version 0.3 while the files are as they were last read. Raises NotNow."""
-        adoption = self._named("adopted-in-files", request)
-        await self._source(request)
-        if fault := self._conditions.of_files(adoption):
-            raise NotNow(fault.text)
-        return adoption.bridge
 
     async def _delete(self, request: dict[str, Any]) -> None:
         """Remove a network whatever uses it, unless Docker refuses. Raises NotNow."""

@@ -127,10 +127,9 @@ class HostState(msgspec.Struct, frozen=True):
     adoptions: dict[str, Adoption]
     filtered: frozenset[str] = frozenset()
     shared: frozenset[str] = frozenset()
-    moved: dict[str, MovedProject] | None = None
-    """None from an earlier version."""
-    image_labels: str | None = None
-    """The agent's option; None from a version that drops `MovedProject.labels`."""
+    moved: dict[str, MovedProject] = {}
+    image_labels: str = ""
+    """The agent's option."""
     images: dict[str, dict[str, str]] = {}
     """By id, the labels of the images that the agent has read. Docker may have removed them since."""
 

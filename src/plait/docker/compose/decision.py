@@ -231,7 +231,7 @@ def _present(project: Project, request: Request) -> set[str]:
 
 def _retired(project: Project) -> list[str]:
     """Return the services that an earlier move has taken from this host, and whose containers have stayed."""
-    if project.agent is not None and project.config.name not in (project.agent.moved or ()):
+    if project.agent is not None and project.config.name not in project.agent.moved:
         return []
     return services_of(filter(is_retired, project.own))
 

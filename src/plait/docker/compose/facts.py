@@ -160,7 +160,7 @@ class Project:
 
     def former_location(self, source: str) -> str:
         """Return a source's location at this host's last move, which may have run in another folder."""
-        moved = (self.agent.moved or {}).get(self.config.name) if self.agent else None
+        moved = self.agent.moved.get(self.config.name) if self.agent else None
         location, folder = self.location_of(source), self.files.folder.path
         if moved is None or not source.startswith("./"):
             return location

@@ -146,7 +146,7 @@ class _Check:
             yield self._of_further_copy(further)
         if self.begins and not self.arrival.is_further:
             yield from self._while_running()
-        elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
+        elif project.agent and project.config.name not in project.agent.moved and not project.own:
             # A disk image may have given a reinstalled machine the former one's id.
             held = data.mounts if data.copy_on(self.arrival.machine) in data.current else ()
             for path in (DataPath(project, data, mount) for mount in held):

@@ -111,7 +111,7 @@ class Mover:
                 self.clients.caller.warn(line)
 
     def _note_reading(self) -> None:
-        """Tell the agent which files its adopted networks follow now. One of version 0.3 lacks that call."""
+        """Tell the agent which files its adopted networks follow now."""
         caller, texts = self.clients.caller, self.clients.texts
         if self.project.agent is None or texts is None:
             return

@@ -61,7 +61,7 @@ def findings(
 def _settled(project: Project, cluster: ClusterFacts) -> set[str]:
     """Return the services that were here before. On a new host, the override file may be another one's."""
     known = {*services_of(container for container in project.own if container.has_run)}
-    if project.agent is None or project.config.name in (project.agent.moved or ()):
+    if project.agent is None or project.config.name in project.agent.moved:
         known.update(project.files.before.services or ())
     return project.running | (known & cluster.stored.services_of(cluster.host))
 

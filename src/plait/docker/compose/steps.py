@@ -323,9 +323,9 @@ def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:
 
 def labels_to_note(project: Project, only: Collection[str] | None) -> dict[str, dict[str, str]]:
     """Return the `MovedProject.labels`. The services outside `only` keep their containers and notes."""
-    if project.agent is None or project.agent.image_labels is None:
+    if project.agent is None:
         return {}
-    noted, services = (project.agent.moved or {}).get(project.config.name), project.config.services
+    noted, services = project.agent.moved.get(project.config.name), project.config.services
     by_service = dict(noted.labels) if noted and only is not None else {}
     for name in services if only is None else services.keys() & only:
         given = services[name].labels
@@ -338,7 +338,7 @@ def note_labels(project: Project, labels: dict[str, dict[str, str]]) -> Iterator
     if project.agent is None or project.agent.image_labels != ImageLabels.REFUSE:
         return
     unmoved = MovedProject(project.config.name, str(project.files.folder.path), ())
-    noted = (project.agent.moved or {}).get(unmoved.project, unmoved)
+    noted = project.agent.moved.get(unmoved.project, unmoved)
     if noted.labels != labels:
         yield NoteLabels(replace(noted, labels=labels))
 
@@ -350,8 +350,7 @@ def guard(
     if project.agent is None:
         return
     moved = MovedProject(project.config.name, str(project.files.folder.path), (), placed_in, labels or {})
-    noted = project.agent.moved
-    if noted is None or noted.get(moved.project) != (moved if placed_in else None):
+    if project.agent.moved.get(moved.project) != (moved if placed_in else None):
         yield Guard(moved)
 
 

@@ -15,7 +15,7 @@ from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.applications import read_term, running_hosts
 from plait.model.applications import Application, DataCopy, DataMount, Machine, WatchedFiles
-from plait.model.entities import Endpoint, LiveHost, Network
+from plait.model.entities import Endpoint, Network
 from plait.model.service_data import ServiceData
 from plait.model.view.screening import confined_hosts
 from plait.model.volumes import Arrival, after_inspection, arrival, data_among, with_holders, without_no_data
@@ -25,9 +25,6 @@ from plait.store import keys
 
 MACHINE, HANDOVERS = "machine", "handover"
 """Topics of notes."""
-_WITHOUT_DATA = ("0.1.", "0.2.")
-"""The versions whose applications record no data."""
-_WITHOUT_MOUNTS = ("0.3.",)
 
 
 class DataKeeper:
@@ -195,14 +192,12 @@ class DataKeeper:
             return data
         paths = {mount.path for mount in mounts}
         data = data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
-        if not mounts or self._awaits_upgrade(_WITHOUT_MOUNTS):
+        if not mounts:
             return data
         data = data.mounted(self.machine, mounts, started_at=containers[-1].state.started_at_s)
         return with_watched(data, self.machine, self._seen.get(key, {}).values())
 
     async def _record(self, key: str) -> bool:
-        if self._awaits_upgrade(_WITHOUT_DATA):
-            return False
         try:
             await self._write(key)
         except IntentError as error:
@@ -241,10 +236,3 @@ class DataKeeper:
             return others.isdisjoint(placed)
         runs = any(container.state.running for container in self._containers.get(key, {}).values())
         return runs or others <= placed
-
-    def _awaits_upgrade(self, versions: tuple[str, ...]) -> bool:
-        """Whether this host is confined, and an older manager may report its write as an intruder's."""
-        view = self._site.engine.view
-        if view.host not in confined_hosts(view):
-            return False
-        return any(host.version.startswith(versions) for host in view.all(LiveHost))

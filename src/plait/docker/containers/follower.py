@@ -59,7 +59,6 @@ from plait.net.docker.objects import DockerEvent
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
-from plait.store.follow import Changes, Full, follow
 
 log = structlog.get_logger("plait.docker")
 
@@ -154,7 +153,6 @@ class ContainerFollower:
         await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
-            group.create_task(self._follow_services())
             if self._site.has_agent:  # A controller can't read its hosts' files.
                 group.create_task(self.guard.data.watch.run())
 
@@ -305,14 +303,6 @@ class ContainerFollower:
             if record.id in self._running:
                 self._site.own.note_loss(port, "its link was deleted")
                 self._inspect_later(record.id)
-
-    async def _follow_services(self) -> None:
-        """For ever: inspect all tasks again when a manager of an earlier version has written labels."""
-        async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
-            async for event in events:
-                if isinstance(event, Full | Changes):
-                    for id in [id for id, task in self._running.items() if SERVICE_ID in task.labels]:
-                        self._inspect_later(id)
 
     def _inspect_tasks(self, services: Collection[str]) -> None:
         for id, task in self._running.items():

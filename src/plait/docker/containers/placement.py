@@ -63,8 +63,6 @@ class PlacementGuard:
         identities: Identities,
     ) -> None:
         self.on_change: Callable[[], None] = lambda: None
-        self.on_records: Callable[[], None] = lambda: None
-        """Is called when the result of `split_by_file` may have changed."""
         self._site, self._engine, self._queue = site, engine, queue
         self._host, self._records = site.config.host, site.own.records
         self._moved = self._read_moved()
@@ -96,11 +94,6 @@ class PlacementGuard:
     def _read_moved(self) -> dict[str, MovedProject]:
         noted = self._records.notes(MOVED_NOTES, MovedProject)
         return {name: moved for name, moved in noted.items() if moved.is_moved}
-
-    def split_by_file(self) -> dict[str, Application]:
-        """Return the applications with other hosts that an earlier release has moved here, by name."""
-        stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
-        return {application.name: application for application in stored if application.hosts - {self._host}}
 
     async def check_start(self, docker: DockerNetwork, *, endpoint: str = "", name: str = "") -> None:
         """Raise Invalid if the container with this endpoint or name must not start, or StoreError."""
@@ -300,7 +293,6 @@ class PlacementGuard:
                 since = before[key].since if key in before else time.time()
                 self._refusals[key] = _Refusal(", ".join(service.hosts), since)
         self.data.read_records()
-        self.on_records()
         if self._refusals != before:
             self.on_change()
 

@@ -35,8 +35,6 @@ log = structlog.get_logger("plait.docker")
 
 _MARKED = re.compile(rf"(?:^|: ){re.escape(MARK)}(.*)")
 """The plugin's own words. Docker puts its text before them, and further errors on further lines."""
-_OF_OLD_RELAYS = "no controller serves Docker on this host"
-"""The refusal of a relay before version 0.4, which has neither the mark nor the promise."""
 _WITHOUT_PLUGIN = (SOCKET, 'plugin "plait" not found')
 """In Docker's own errors for a plugin that it has used before, and for one that it has not."""
 _REFUSALS, _LOSSES = "refused starts", "lost networks"
@@ -111,8 +109,6 @@ class RefusedStarts:
         if noted := [refusal for refusal in self._refusals if refusal.reason in error]:
             return max(noted, key=lambda refusal: len(refusal.reason))
         marked = found[1] if (found := _MARKED.search(error)) else ""
-        if _OF_OLD_RELAYS in error:
-            return _Refusal(reason=marked or _OF_OLD_RELAYS)
         if PROMISE in error:
             return _Refusal(reason=marked or "an earlier agent has refused it")
         if marked:

@@ -150,7 +150,6 @@ class DockerNetworks:
         """Another label that is meant as an option of Plait's, by the id of its network."""
         self.bridged_versions = {4, 6}
         """The IP versions for which one of Docker's bridges may publish ports."""
-        self.on_listed: Callable[[Collection[ListedNetwork]], None] = lambda _: None
 
     def know(self, listed: Collection[ListedNetwork]) -> None:
         """Take over the names and labels of all networks that Docker has."""
@@ -158,7 +157,6 @@ class DockerNetworks:
         bridges = [docker for docker in listed if docker.driver == BRIDGE and not docker.internal]
         self.bridged_versions = {4 for docker in bridges if docker.has_ipv4}
         self.bridged_versions |= {6 for docker in bridges if docker.has_ipv6}
-        self.on_listed(listed)
         labelled = [
             (docker.id, label) for docker in listed for label in docker.labels or {} if is_ours(label)
         ]

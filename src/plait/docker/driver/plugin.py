@@ -1,7 +1,6 @@
 """The plugin's calls from Docker, and their answers.
 
 Rule 1: no call asks Docker anything but what may be starting: it waits for the answer with its locks held.
-Only `DeleteNetwork` may create a network, as `legacy/successors` explains.
 Rule 2: every call may come twice, or never; what never came is found by `containers/follower`.
 Rule 3: a refusal is one line for people, in the field where Docker looks for it.
 """
@@ -57,7 +56,6 @@ from plait.docker.driver.starting import (
     StartingContainers,
     other_networks,
 )
-from plait.docker.legacy.successors import Successors
 from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
@@ -136,13 +134,9 @@ class DockerPlugin(Part):
             self._identities,
             self.without_uplink,
         )
-        self._remove_network = self.networks.remove
         if site.has_agent:
             self.subparts = [adopted := AdoptedNetworks(site, self.networks), self.swarm]
-            guard, adopt = self._containers.guard, adopted.handlers()["adopt"]
-            self._remove_network = Successors(
-                site, self.networks, guard, self._reconciler.queue, adopt
-            ).remove
+            guard = self._containers.guard
             delete = adopted.handlers()["delete-adopted"]
             EndedApplications(site, self.networks, guard, self._reconciler.queue, delete)
         site.own.records.watchers.append(self._records_changed)
@@ -260,7 +254,7 @@ class DockerPlugin(Part):
 
     async def _delete_network(self, request: NetworkCall) -> Reply:
         await self.endpoints.abandon_all(request.network_id)
-        await self._remove_network(request.network_id)
+        await self.networks.remove(request.network_id)
         return NOTHING
 
     # -- addresses

@@ -124,19 +124,15 @@ class Catalogs:
             return self._services[id].labels
         if self.by_id and self._site.own.replica.outage:
             return None
-        # A manager of an earlier version writes its addresses, and lists only the services with labels.
-        store = self._site.store
-        items = (await store.snapshot(keys.SERVICE_LABELS)).items
-        for item in items.values():
-            if id in (labelled := msgspec.json.decode(item.value, type=dict[str, dict[str, str]])):
-                return labelled[id]
-        if keys.UNREAD_SERVICE_LABELS in items:
-            return None
+        # The replica may lag behind the store.
+        items = (await self._site.store.snapshot(keys.SWARM_CATALOGS)).items
+        for catalog in decode_catalogs(item.value for item in items.values()).values():
+            if id in catalog.labels:
+                return catalog.labels[id]
         dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._records.host))
         if not any(docker.is_of_swarm for docker in dockers):
             return {}  # A swarm that does not use Plait has no catalog.
-        has_earlier_manager = not self.by_id and (await store.first(keys.SWARM, 1)).items
-        return {} if has_earlier_manager else None
+        return None
 
     def _records_changed(self, changed: Collection[str]) -> None:
         if not any(key.startswith(keys.SWARM_CATALOGS) for key in changed):

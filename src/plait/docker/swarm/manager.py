@@ -182,12 +182,11 @@ class SwarmManager:
         before = decode_catalogs(item.value for item in read.values()).get(catalog.id, Catalog(id=catalog.id))
         if before == catalog:
             return True
-        # Nodes of an earlier version need their own record of the labels, and the addresses that it wrote.
+        # Version 0.5.0 reads the labels from this key while its replica lags behind.
         labels = keys.service_labels(catalog.id)
         writes: list[Write] = [
             Put(key, msgspec.json.encode(catalog)) if catalog.uses_plait else Delete(key),
             Put(labels, msgspec.json.encode(catalog.labels)) if catalog.labels else Delete(labels),
-            Delete(keys.UNREAD_SERVICE_LABELS),
         ]
         for id in before.networks.keys() - catalog.networks.keys():
             for prefix in before.networks[id].pools:

@@ -50,7 +50,7 @@ from plait.features.dns.resolver.protocol import (
 from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import SandboxServers
-from plait.features.dns.servers import TcpServer, UdpServer, is_detour, open_tcp, open_udp, reply
+from plait.features.dns.servers import TcpServer, UdpServer, open_tcp, open_udp, reply
 from plait.flows.alias import DETOUR_PORT
 from plait.model.container_dns import Upstream
 from plait.net import namespaces, reexec
@@ -121,9 +121,7 @@ async def _run(namespace: str, path: Path, sockets: _Sockets, handover: socket.s
     control, udp, tcp, inode, inherited = sockets
     core = Resolver(SystemRandom().getrandbits)
     outputs = Outputs(core, reply, lambda message: agent_link.send(message))
-    # The agent replaces a process that has inherited the fewer sockets of an earlier version.
-    format = FORMAT if any(map(is_detour, udp)) else 0
-    agent_link: AgentLink = AgentLink(core, Hello(__version__, os.getpid(), inode, format), outputs.turn)
+    agent_link: AgentLink = AgentLink(core, Hello(__version__, os.getpid(), inode, FORMAT), outputs.turn)
     udp_server, tcp_server = UdpServer(core, outputs.turn), TcpServer(core, outputs.turn)
     sandboxes = SandboxServers(core.first, outputs.turn)
     outputs.on_turn = agent_link.has_worked.set

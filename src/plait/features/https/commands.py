@@ -25,7 +25,6 @@ from plait.operations.results import Result, named
 _STARTS_WITHIN_S = 20
 _CERTIFICATES_A_WEEK = 5
 """Source: https://letsencrypt.org/docs/rate-limits/, "New Certificates per Exact Set of Identifiers"."""
-_OLDER_AGENT = "the agent is older than this command: run 'systemctl restart plait-agent'"
 # Caddy expands placeholders in braces in both values.
 _URL = re.compile(r"https://[^\s{}/]+(/[^\s{}]*)?")
 _EMAIL = re.compile(r"[^\s{}@]+@[^\s{}@]+")
@@ -115,8 +114,6 @@ def setup(
     shown = _ask(session, "proxy")
     if shown.get("is_confined"):
         raise click.ClickException(f"the confined host {shown['host']} can't run a proxy: use another host")
-    if given and "proxies" not in shown:
-        raise click.ClickException(_OLDER_AGENT)
     if directory is None and shown["settings"] and shown["settings"]["run_dir"] != str(unit.RUN_DIR):
         directory = Path(shown["settings"]["run_dir"])
     if directory is None and not unit.has_systemd():
@@ -136,7 +133,7 @@ def setup(
             unit.install_caddy(say)
         _ask(session, "proxy setup", **msgspec.to_builtins(settings))
         unit.write_files(folder, settings, root)
-        for warning in _warnings(settings, _ask(session, "proxy").get("proxies", 1)):
+        for warning in _warnings(settings, _ask(session, "proxy")["proxies"]):
             say(f"warning: {warning}")
         if directory is None:
             say(f"start {unit.UNIT}")
@@ -210,8 +207,7 @@ def configure(session: Session, name: str, file: Path | None, is_removed: bool) 
     shown = _ask(session, "proxy")
     if shown["settings"] is None:
         raise click.ClickException("this host has no proxy: run 'plait proxy setup' first")
-    if (custom := shown["settings"].get("custom")) is None:
-        raise click.ClickException(_OLDER_AGENT)
+    custom = shown["settings"]["custom"]
     if file is not None:
         with refusals():
             custom[name] = msgspec.to_builtins(translate(read_text(file), str(file)))

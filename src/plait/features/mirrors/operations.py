@@ -11,7 +11,6 @@ from plait.features.mirrors.model import Mirror
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Columns, Result
 
 if TYPE_CHECKING:
@@ -47,7 +46,6 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Mirr
     if settings.keys().isdisjoint(("to", "collector")):
         raise UsageError("the mirror has no destination", "give --to or --collector")
     made = await context.intent.mirrors.create(name, **await _with_port_ids(context, settings))
-    warn_of_other_ports(context, await context.intent.lookup.other_ports(settings.get("ports", ())))
     return await MIRRORS.named(context, made)
 
 
@@ -60,7 +58,6 @@ async def set_(context: Context, mirror: str, settings: Settings) -> Result[Mirr
     if not settings:
         raise UsageError("nothing to change", "give --name or another option")
     changed = await context.intent.mirrors.set(mirror, **await _with_port_ids(context, settings))
-    warn_of_other_ports(context, await context.intent.lookup.other_ports(settings.get("ports", ())))
     return await MIRRORS.named(context, changed)
 
 

@@ -32,7 +32,7 @@ LONGEST_S, RETRY_S = 60.0, 2.0
 LAST_PARTS = 3
 """The parts that a server has to send after Ctrl-C, until they have all earlier connections."""
 _OF_LOOKUPS = "lookups", "allowed_lookups", "own_addresses"
-"""The fields of a part that older commands refuse."""
+"""The fields of a part that only --lookups prints."""
 
 Watch = Callable[[float, Callable[["Recording"], None]], object]
 PortNetworks = Callable[[str], Mapping[str, str]]
@@ -174,15 +174,12 @@ class _Suggest(OperationCommand):
                 words = [
                     "suggest",
                     "--follow",
+                    "--lookups",
                     "--output=json",
                     *limit,
                     *["--drops"] * ctx.params["has_drops"],
                 ]
-                try:
-                    code = call([*words, "--lookups"], take)
-                except click.UsageError:
-                    ctx.obj.remark("warning: the server records no DNS lookups: upgrade it")
-                    code = call(words, take)
+                code = call(words, take)
                 if code or not limit:
                     raise CommandError("the server has ended the watch", "repeat the command")
 

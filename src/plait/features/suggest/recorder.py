@@ -201,7 +201,6 @@ class Recorder:
                 "reports of hosts that were lost": inquiry.lost_reports,
             }
         )
-        # An entry of `missed`, because earlier versions refuse a recording with a new field.
         mixed = {
             (node_of(each).name, name) for each in self._ports.values() for name in each.foreign_networks
         }

@@ -24,7 +24,7 @@ MAX_CLIENTS, MAX_EPHEMERAL, MAX_ADDRESSES = 32, 8, 8
 EPHEMERAL = (32768, 65535)
 _NO_ROOM = "endpoints beyond the limits of a recording"
 UNSEEN = "service without a container: "
-"""Before a workload in `Recording.missed`, because earlier versions refuse a recording with a new field."""
+"""Before a workload in `Recording.missed`. Stored recordings have it there, and version 0.5.0 reads it."""
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 Count = Annotated[int, msgspec.Meta(ge=0)]
 

@@ -214,9 +214,6 @@ class EnterSlotTable(TableDeclaration, table=Table.ENTER_SLOT):
 
     LABELLED = Priority(300)
     """A packet of a known connection goes to the backend in its `ct_label`."""
-    UNLABELLED = Priority(200)
-    """A packet of a connection that an earlier version has marked only with a slot goes to that slot's
-    backend, if that takes no new connections but is healthy or draining."""
     ACTIVE_SLOT = Priority(100)
     """A packet in an active backend's slot is committed with that backend's slot and label, and goes to the
     backend; for a local container, a fast-failover group first checks its link."""

@@ -15,7 +15,7 @@ from plait.store.api import Delete, Put, Store
 
 
 async def admit_running(store: Store, pool: Pool) -> None:
-    """Make each running controller a member, also one of an earlier version. Raises StoreError."""
+    """Make each running controller a member. Raises StoreError."""
     for name, member in pool.present_members().items():
         if member != pool.members.get(name):
             compares = [pool.as_read(key(name)) for key in (keys.pool_member, keys.controller)]

@@ -63,14 +63,6 @@ class PortLookup:
         """Return the ports that `ref` means, which has led to the port `named`."""
         return (await self.of_containers(ref) if names_container(ref, named) else []) or [named]
 
-    async def other_ports(self, refs: Sequence[str]) -> dict[str, list[Port]]:
-        """Return the further ports that each of these names means, if it is also one port's own name."""
-        named = await names.find_all(self._store, Port, self._project, list(filter(checks.is_name, refs)))
-        return {
-            ref: [each for each in await self.widened(ref, port) if each.id != port.id]
-            for ref, port in named.items()
-        }
-
     async def of_containers(self, ref: str) -> list[Port]:
         """Return the ports of the containers `ref`; none if there is no such container."""
         if not _may_name_container(ref):
@@ -113,14 +105,6 @@ class PortLookup:
             subnets = await read_below(self._store, Subnet, keys.subnet.prefix(network.id))
             return egress_of(network, subnets, await listing.routers_on(self._store, network.id))
         return Egress.UNKNOWN
-
-
-def other_ports_text(name: str, others: Sequence[str]) -> str:
-    """Return the warning that a port's own name has led to these other ports of its container."""
-    return (
-        f"{name} means the whole container, so this changes {some('port', others)}: "
-        f"write {PORT}{name} for the port of that name, or {CONTAINER}{name} for all"
-    )
 
 
 def is_container_ref(ref: str) -> bool:

@@ -6,18 +6,15 @@ from itertools import groupby
 
 from plait.intent import Intent
 from plait.intent.errors import some
-from plait.intent.lookup.containers import other_ports_text
 from plait.manifest.kinds.applications import ApplicationObject, PlacementObject
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Entities, ObjectIndex, ObjectKey
-from plait.manifest.kinds.policy import ConnectionObject, GroupObject, RuleObject
+from plait.manifest.kinds.policy import GroupObject, RuleObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.traffic import enclosing, matched
 from plait.manifest.text.reading import Entry, Statement
 from plait.model import domains
-from plait.model.containers import ContainerIndex
-from plait.model.entities import Port
-from plait.model.policy import Action, Group
+from plait.model.policy import Action
 from plait.model.topology import Span, span
 
 _NAMED_AT_MOST = 3
@@ -47,21 +44,6 @@ def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
         ):
             if (warning := annex.warning()) is not None:
                 yield f"{statement.given[name]}: {warning}"
-
-
-def other_ports(statements: Sequence[Entry], project: Entities) -> Iterator[str]:
-    """Yield a warning for each connected end that is one port's own name, and means further ports."""
-    ends = [
-        (each.place, name)
-        for each in statements
-        if isinstance(each, Statement) and isinstance(each.object, ConnectionObject)
-        for name in each.object.connect
-    ]
-    running = ContainerIndex(project.own(Port) if ends else ())
-    for place, name in ends:
-        ports = [port.name for port in running.ports(name)]
-        if len(ports) > 1 and ports[0] == name and name not in project.names(Group).values():
-            yield f"{place}: {other_ports_text(name, ports[1:])}"
 
 
 def of_reviews(statements: Sequence[Entry], intent: Intent, project: Entities) -> Iterator[str]:

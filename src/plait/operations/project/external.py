@@ -22,7 +22,6 @@ from plait.model.host_uplink import listen_addresses
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags
 from plait.operations.operation import Context, Operations, UsageError, names_of, object_option, operation
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Columns, Details, Result, Row, deleted, named, tabulated, without
 
 
@@ -85,8 +84,6 @@ async def create(context: Context, name: str | None, settings: Settings) -> Resu
     if (ref := settings.get("port")) is not None:
         settings["port"] = (await context.intent.lookup.facing_outside(ref, [settings.get("inside")])).id
     made = await context.intent.floating.create(name=name, version=version, **settings)
-    if ref is not None:
-        await _warn_of_other_port(context, ref, settings["port"])
     return await FLOATING.named(context, made)
 
 
@@ -98,13 +95,7 @@ async def assign(context: Context, floating: str, port: str, inside: str | None)
     """Assign a floating IP to PORT, for inbound and outbound traffic."""
     found = await context.intent.lookup.facing_outside(port, [inside])
     assigned = await context.intent.floating.assign(floating, found.id, inside=inside)
-    await _warn_of_other_port(context, port, found.id)
     return await FLOATING.named(context, assigned)
-
-
-async def _warn_of_other_port(context: Context, ref: str, chosen: str | None) -> None:
-    others = await context.intent.lookup.other_ports([ref])
-    warn_of_other_ports(context, others, lambda port: port.id == chosen)
 
 
 @floating.operation("release", "plait floating release 203.0.113.20")
@@ -203,8 +194,6 @@ async def publish(
         inside=inside,
         address=address,
     )
-    if service is None:
-        await _warn_of_other_port(context, target[0], made[0].port)
     rows = await published_rows(intent, made)
     return named(rows[0], of="published") if len(rows) == 1 else tabulated(rows, PUBLISHED_LIST.columns)
 

@@ -1,7 +1,5 @@
 """`plait group`: security groups and their members."""
 
-from collections.abc import Awaitable
-
 import click
 
 from plait.fields.policy import GroupFields, GroupRow, RuleRow, group_rows, rule_rows
@@ -14,7 +12,6 @@ from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Block, Columns, Details, Result, Table
 
 LIST = ListOf(
@@ -139,7 +136,7 @@ async def add(
     restrictions, refs = NamedRestrictions(context.intent), _PORTS.named(ports, lines)
     targets = await restrictions.targets(refs)
     await check_lasting(context, refs, targets)
-    added = await _change_members(context, refs, restrictions.add(group, targets))
+    added = await restrictions.add(group, targets)
     return _PORTS.counted({"group": group, "added": len(added)})
 
 
@@ -155,12 +152,5 @@ async def remove(
 
     restrictions, refs = NamedRestrictions(context.intent), _PORTS.named(ports, lines)
     targets = await restrictions.targets(refs)
-    removed = await _change_members(context, refs, restrictions.remove(group, targets))
+    removed = await restrictions.remove(group, targets)
     return _PORTS.counted({"group": group, "removed": len(removed)})
-
-
-async def _change_members(context: Context, refs: list[str], change: Awaitable[list[Port]]) -> list[Port]:
-    others = await context.intent.lookup.other_ports(refs)
-    after = {port.id: port for port in await change}
-    warn_of_other_ports(context, others, lambda before: after.get(before.id, before).groups != before.groups)
-    return list(after.values())

@@ -32,7 +32,6 @@ from plait.operations.operation import (
     wait_options,
 )
 from plait.operations.project.counters import counts_text, drops_text, port_counters
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Columns, Details, Result, Table, detailed, named
 
 FEATURE_PORT_FLAGS: Hook[Callable[[Work], Work]] = Hook(PORT_FLAGS)
@@ -263,22 +262,15 @@ async def set_(
         await store_settings(context, port, target, shared)
         return Result(StoppedContainer(name=str(target.selector)), [str(target.selector)])
     first = ports[0] if shared and shared == settings else await lookup.one(port)
-    others = await lookup.other_ports([port]) if len(ports) > 1 else {}
     disabled, changed = await store_settings(context, port, target, shared), list[Port]()
     for id, own in (
         {first.id: settings} | {each.id: shared for each in ports if each.id != first.id}
     ).items():
         changed.append(await intent.ports.set(id, **(own | {"enabled": False} if id in disabled else own)))
-    after = {each.id: each for each in changed}
-    warn_of_other_ports(context, others, lambda before: _may_open(before, after.get(before.id, before)))
     for each in changed if wait else ():
         context.activity = f"waiting until {each.name} is up"
         await intent.ports.wait_up(each, timeout_s=timeout_s)
     return (await PORTS.named(context, changed[0])).followed_by(*(each.name for each in changed[1:]))
-
-
-def _may_open(before: Port, after: Port) -> bool:
-    return before.groups != after.groups or after.enabled > before.enabled or after.security < before.security
 
 
 @port.operation("delete", "plait port delete web-1 web-2")

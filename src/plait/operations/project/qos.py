@@ -18,7 +18,6 @@ from plait.model.qos import Qos, TrafficDirection
 from plait.model.routers import Router
 from plait.operations.operation import Context, Operations, UsageError, agent_socket, names_of
 from plait.operations.parameters import OneOf
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.project.restrictions import check_lasting
 from plait.operations.results import Result, detailed
 
@@ -151,8 +150,6 @@ async def _change(context: Context, kind: str, name: str, change: QosChange) -> 
     if change.of(None) is not None:
         await check_lasting(context, [name], [target])
     changed = await restrictions.set_limits(target, change)
-    if len(changed) > 1:
-        warn_of_other_ports(context, await context.intent.lookup.other_ports([name]))
     return detailed(_row(changed[0] if changed else await _stored_limits(restrictions, target)))
 
 

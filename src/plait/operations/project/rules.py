@@ -33,7 +33,6 @@ from plait.operations.operation import (
 )
 from plait.operations.parameters import PORT_LIST, CommaList, OneOf, ProtocolName
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Columns, Remark, Result, deleted
 from plait.store import keys
 from plait.store.reads import read_objects
@@ -275,7 +274,6 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
     If a group and a port have the same name, write group:NAME or port:NAME.
     """
     connection = Connection(*await _pair(context, one, other, PairPolicy.CONNECT), PairPolicy.CONNECT)
-    warn_of_other_ports(context, await context.intent.lookup.other_ports((one, other)))
     near, far = await _reach(context.intent, one), await _reach(context.intent, other)
     if near and far and near.isdisjoint(far):
         context.warn(
@@ -338,7 +336,6 @@ async def disconnect(context: Context, one: str, other: str, forget: bool) -> Re
     intent = context.intent
     if forget:
         await _pair(context, one, other, None)
-        warn_of_other_ports(context, await intent.lookup.other_ports((one, other)))
         return _result({"one": one, "other": other, "state": FORGOTTEN, "project": intent.project})
     cut = Connection(*await _pair(context, one, other, PairPolicy.DISCONNECT), PairPolicy.DISCONNECT)
     return _result(_row(intent, cut))

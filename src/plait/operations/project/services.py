@@ -30,7 +30,6 @@ from plait.model.services import Backend, Service
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError, names_of
-from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Block, Columns, Details, Result, Table
 
 LIST = ListOf(
@@ -189,10 +188,7 @@ async def add(
 ) -> Result[list[ChangedBackend]]:
     """Add ports or addresses to a service as backends, so that they receive new connections."""
     add_one = partial(context.intent.backends.add, weight=weight, ports=tuple(map(parse_port, serve)) or None)
-    added = await _each(context, add_one, service, ports, "added")
-    ids = {row["port_id"] for row in added.value}
-    warn_of_other_ports(context, await context.intent.lookup.other_ports(ports), lambda port: port.id in ids)
-    return added
+    return await _each(context, add_one, service, ports, "added")
 
 
 @backend.operation("set", "plait backend set shop web-1 --weight 3")

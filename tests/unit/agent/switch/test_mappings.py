@@ -1,26 +1,18 @@
 """Connections that the tracker flushes when a translation is gone. The world is `outside_scene`'s."""
 
-import asyncio
 from collections.abc import Iterable
 
 import pytest
-from msgspec.structs import replace
-from tests.trace.scenes import cloud_scene
 from tests.trace.scenes.outside_scene import FLOATING, A, B, view_of
 from tests.trace.test_published_services import PUBLISHED, SHOP, backend
-from tests.unit.agent.scene import running
 
-from plait.agent.engine import Engine
-from plait.agent.switch.access import LocalSwitch
-from plait.agent.switch.conntrack import Conntrack
-from plait.agent.switch.stale_connections import Mappings
 from plait.apps.mappings import Mapping, Translations, decode_mapping, encode_mapping, mapping_owners
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend
 from plait.model.view.records import Attachment, Change, Number
-from plait.model.view.view import MAPPING, SHARED_ZONE, View
+from plait.model.view.view import SHARED_ZONE, View
 from plait.wire.openflow.mods import FlushConnections, OneWay
 
 A_ZONE, C_ZONE = 0x4001, 0x4002
@@ -140,37 +132,6 @@ def test_incremental_translations_equal_a_full_computation() -> None:
             changed = kept.update(kept.touched_by(view.apply([change])))
             now = now - changed | {each for each in changed if each in kept}
             assert now == mappings(view), change
-
-
-async def test_an_upgrade_flushes_no_port_of_a_floating_ip() -> None:
-    """Earlier agents saved its mapping without the address. Mappings that wait for a flush stay saved."""
-    engine, member = Engine("h1"), cloud_scene.MACHINES["member1"]
-    (port, _), (floating, _) = cloud_scene.publications(member, 8010), cloud_scene.shared_floating_ips()
-    own = Port(
-        id=member.id, name=member.name, network=port.port_network or "", mac="02:00:00:00:00:01", host="h1"
-    )
-    engine.change([*cloud_scene.put(own, floating, port), Change(Attachment, own.id, Attachment(own.id, 1))])
-    (now,) = mappings(engine.view)
-    (by_number,) = (replace(each, original=OneWay(dst_port=port.number)) for each in now.connections)
-    retargeted = Mapping(now.owner, (replace(by_number, zone=C_ZONE),))
-    earlier = [
-        Number(MAPPING, encode_mapping(each), 0) for each in (Mapping(now.owner, (by_number,)), retargeted)
-    ]
-    engine.change(cloud_scene.put(*earlier))
-    engine.open_gate()
-    async with running(
-        Mappings(engine, Conntrack(engine, LocalSwitch("unix:/none", "unix:/none"), None)).run()
-    ):
-        await asyncio.sleep(0)
-        assert {decode_mapping(each.owner) for each in engine.view.numbers(MAPPING)} == {now, retargeted}
-
-
-def test_a_backend_that_lost_an_address_while_the_agent_was_down_does_not_count_as_an_upgrade() -> None:
-    v4, v6 = (
-        FlushConnections(A_ZONE, protocol=6, original=OneWay(dst_port=8080), reply=OneWay(src=inside))
-        for inside in ("10.1.0.10", "fd00:1::a")
-    )
-    assert not Mapping("to backend", (v4,)).narrows(Mapping("to backend", (v4, v6)))
 
 
 def test_mapping_survives_being_written_and_read() -> None:

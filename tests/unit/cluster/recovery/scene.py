@@ -104,11 +104,13 @@ class Manager:
             case AskForHistory(secret="secret"):
                 return history_of(standby.copy_of(await self.store.snapshot(keys.ROOT)))
             case AskToRenew() if self.knows_certificates:
-                return Admitted("", bundle, voters, "off")
+                return Admitted("", bundle, voters, "off", [[voter] for voter in voters])
             case AskToJoin(host=host):
                 self.knows_certificates = True
                 signed = certificates.issue(self.authority, f"host:{host}", now=time.time(), key=key)
-                return Admitted(signed.certificate.decode(), bundle, voters, "off")
+                return Admitted(
+                    signed.certificate.decode(), bundle, voters, "off", [[voter] for voter in voters]
+                )
         raise NotAdmitted("this host is not a member")
 
 

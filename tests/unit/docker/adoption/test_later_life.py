@@ -370,11 +370,9 @@ async def test_files_that_cannot_be_read_are_named_until_a_move_has_others(serve
     moved = Project(server, tmp_path / "next")
     source = ProjectSource(project="", folder=str(moved.file.parent), files=(str(moved.file),))
     await server.call("adopted-files-read", updating.as_read(COMPOSED, ProjectFiles(Path("/"), source)))
-    assert (await server.call("adopted-in-files", {"network": "shop"})).prefixes == [PREFIX]
+    assert await codes(server) == set()
     moved.edit(internal=True)
     assert await codes(server) == {"adopted-network-outdated"}
-    with pytest.raises(NotNow, match="adopt --update shop"):
-        await server.call("adopted-in-files", {"network": "shop"})
 
 
 @on_server

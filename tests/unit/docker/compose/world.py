@@ -141,7 +141,7 @@ class Host:
     instances: list[Instance] = field(default_factory=list)
     images: set[str] = field(default_factory=set)
     moved: dict = field(default_factory=dict)
-    image_labels: str | None = "notice"
+    image_labels: str = "notice"
     """None: its agent is of version 0.4."""
     compose_version: tuple[int, ...] = (5, 9)
     texts: Texts = field(default_factory=lambda: Texts("", ""))
@@ -353,7 +353,6 @@ class Host:
                 rest = world.stored.with_host(host, ())
                 world.stored = rest if rest.hosts else BLANK
             case steps.Guard(moved) | steps.NoteLabels(moved):
-                moved = moved if self.image_labels else replace(moved, labels={})
                 self.moved = {moved.project: moved} if moved.placed_in or moved.labels else {}
             case steps.WriteFiles(texts):
                 self.texts = texts

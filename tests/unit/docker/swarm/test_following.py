@@ -1,10 +1,11 @@
 """Networks, services and labels follow the swarm, and its waits end."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.unit.docker.swarm.swarms import NETWORK, Node, Swarm
 
-from plait.docker.swarm.catalog import SERVICE_ID, decode_catalogs
+from plait.docker.swarm.catalog import SERVICE_ID, Catalog, SwarmService, decode_catalogs
 from plait.frontends.engines.serving import virtual_name
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.services.service_spec import ServiceSpec, parse_port
@@ -99,17 +100,22 @@ async def test_labels_need_no_store_and_are_unknown_for_a_new_service(
     assert catalogs.task_names({SERVICE_ID: "db"}, NETWORK) == ["db", "sql.shop", "tasks.sql.shop"]
 
 
-async def test_nodes_of_two_versions_agree_on_labels(leader: Node, swarm: Swarm) -> None:
+async def test_the_labels_are_also_stored_where_0_5_reads_them(leader: Node, swarm: Swarm) -> None:
     swarm.serve("api", "10.0.0.2", labels={"plait.groups": "shops"})
     await leader.follow()
-    await leader.site.store.commit(
-        (), [Delete(keys.swarm_catalog("s1")), Put(keys.swarm("10.0.0.0/24", "10.0.0.2"), b"")]
-    )
-    labels_of = leader.plugin.swarm.catalogs.labels_of
-    assert await labels_of({SERVICE_ID: "db"}) == {}
-    assert await labels_of({SERVICE_ID: "api"}) == {"plait.groups": "shops"}
-    await swarm.store.commit((), [Put(keys.UNREAD_SERVICE_LABELS, b"{}")])
-    assert await labels_of({SERVICE_ID: "db"}) is None
+    (item,) = (await swarm.store.get([keys.service_labels("s1")])).items.values()
+    assert item.value == b'{"api":{"plait.groups":"shops"}}'
+
+
+async def test_a_task_gets_its_labels_from_the_store_while_the_replica_lags(
+    leader: Node, swarm: Swarm
+) -> None:
+    service = SwarmService(name="api", labels={"plait.groups": "shops"})
+    catalog = msgspec.json.encode(Catalog(id="s2", services={"api": service}))
+    await swarm.store.commit((), [Put(keys.swarm_catalog("s2"), catalog)])
+    catalogs = leader.plugin.swarm.catalogs
+    assert "s2" not in catalogs.by_id
+    assert await catalogs.labels_of({SERVICE_ID: "api"}) == service.labels
 
 
 @pytest.mark.parametrize("has_driver", [True, False])

@@ -52,7 +52,7 @@ class Hello(msgspec.Struct, frozen=True, tag="hello"):
 
 
 class Configure(msgspec.Struct, frozen=True, tag="told"):
-    """Options. All entries follow. Resolvers of earlier versions know the message by its tag."""
+    """Options. All entries follow. A resolver of 0.5.0 knows the message by its tag."""
 
     settings: Settings
 
