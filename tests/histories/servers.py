@@ -43,7 +43,7 @@ class Reach(WithheldEndpoints):
 
 
 class Server:
-    bridge = None
+    relay = None
 
     def __init__(self, cluster: "Cluster", name: str) -> None:
         self.cluster, self.name, self.has_store = cluster, name, True

@@ -53,6 +53,7 @@ prepare() { # $1: host, $2: its root
     tr -d - </proc/sys/kernel/random/uuid >"$2/etc/machine-id"
     cp dist/plait_*.deb "$place/image.tar" "$2/root"
     [ -z "$released" ] || install -D -m 644 -t "$2/root/released" "$cache/$released"/dist/plait_*.deb
+    [ -z "$older" ] || install -D -m 644 -t "$2/root/older" "$cache/$older"/dist/plait_*.deb
 }
 
 static_address() { # $1: device, $2: address, $3: gateway

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
-# The manual's two servers, which begin with the last release that kept a split only in the project's folder.
+# The manual's two servers, which begin with the last release.
 
 . tests/machines/containers.sh
 hosts="h1 h2"
 newer_host=h2
 needs+=" dev docker"
-released=b61fbb31

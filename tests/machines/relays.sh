@@ -3,4 +3,3 @@
 
 . tests/machines/controllers.sh
 hosts="h1 h2 h4"
-released=1aa4a6bc

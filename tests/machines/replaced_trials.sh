@@ -58,7 +58,6 @@ the_released_package_splits_the_shop() {
     pack_shop
     address_of h1 >"$place/shop-address"
     set_up 'h1 h2' ./released
-    on_each 'h1 h2' 'sed -i /plait.no-data/d shop/compose.yaml' # That release refuses the label.
     on h1 <<<'plait cluster init; cd shop; sed -i "/labels:/d; /plait.http/d" compose.yaml; plait docker move --no-start web stamp api cache'
     on h2 <<<"plait cluster join $(token); cd shop; plait docker move db"
     on h1 <<<'cd shop; plait docker move; plait application place shop worker h1

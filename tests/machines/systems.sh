@@ -73,12 +73,12 @@ build_bootable() { # $1: release; the base with Debian's kernel, and the package
     recipe >"$root.ready"
 }
 
-build_released_package() { # The package of commit $released, from which the hosts upgrade.
-    local tree=$cache/$released
+build_released_package() { # $1: a commit from which the hosts upgrade
+    local tree=$cache/$1
     ! compgen -G "$tree/dist/plait_*.deb" >/dev/null || return 0
-    say "building the package of commit $released"
+    say "building the package of commit $1"
     mkdir -p "$tree"
-    git archive "$released" | tar x -C "$tree"
+    git archive "$1" | tar x -C "$tree"
     # It is built with today's tools, whose environment would also give it today's version. ~0 sorts before any date.
     sed -i "s/^version=.*/version=$(sed -n 's/^version = //p' "$tree/pyproject.toml")~0/" "$tree/scripts/deb"
     ln -sfn "$PWD/.venv" "$tree/.venv"

@@ -7,8 +7,6 @@ the_released_package_is_upgraded() {
     on_each 'h1 h2' 'apt-get install ./released/plait_*.deb'
     on h1 <<<'plait cluster init'
     on h2 <<<"plait cluster join $(token)"
-    on_each 'h1 h2' 'echo "docker = true" >>/etc/plait/plait.toml; systemctl restart plait-agent
-        plait docker setup; systemctl restart docker'
     for host in h1 h2; do
         on $host <<<"docker network create -d plait --ipam-driver plait -o plait.network=web web
             docker run -d --restart always --name old-$host --network web -l plait.service=shop:80 nginx"

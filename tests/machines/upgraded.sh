@@ -2,4 +2,3 @@
 # The manual's two servers, which begin with the last release.
 
 . tests/machines/moved.sh
-released=1aa4a6bc

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
 # Three servers with wall clocks of their own: the manager h1, and the members h2 and h4. They begin with 0.4.0, whose
-# CA and api.crt have an end.
+# CA and api.crt have an end, and are upgraded through the last release.
 
 . tests/machines/containers.sh
 hosts="h1 h2 h4"
 needs+=" gcc:gcc"
 newer_host=none
-released=65159631
+older=65159631
 
 give_clocks() {
     local host

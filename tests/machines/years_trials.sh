@@ -44,10 +44,10 @@ time_passes_until() { # $1: a day
 }
 
 the_released_package_makes_a_cluster() {
-    say "commit $released makes a cluster with an API"
+    say "commit $older makes a cluster with an API"
     local host page=docs/tutorial/namespaces.md
     give_clocks
-    on_each "$hosts" 'apt-get install curl jq ./released/plait_*.deb >/dev/null'
+    on_each "$hosts" 'apt-get install curl jq ./older/plait_*.deb >/dev/null'
     on h1 <<<'plait cluster init; plait network create web --subnet 10.0.0.0/24'
     on_each 'h2 h4' "plait cluster join $(token)"
     for host in h1 h2; do block $page $(($(grep -n '^name=web-' $page | cut -d: -f1) - 1)) | on $host; done
@@ -58,6 +58,8 @@ the_released_package_makes_a_cluster() {
 
 the_cluster_is_upgraded() {
     say "the hosts are upgraded, and a second client gets api.crt"
+    on_each "$hosts" 'apt-get install ./released/plait_*.deb >/dev/null'
+    is_well
     on_each "$hosts" 'apt-get install ./plait_*.deb >/dev/null; systemctl start plait-renew'
     is_well
     cp "$place/h1/var/lib/plait-api/api.crt" "$place/h2/root"

@@ -78,6 +78,10 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Give the device `plait-host` your firewall rules for `docker_gwbridge` first": (
         "surface: fault container-will-lose-egress",
     ),
+    "Upgrade every host to 0.5.0 first, by the manual of 0.5.0": (
+        "surface: fault evpn-older-agent",
+        "surface: fault group-ignored",
+    ),
     "Exempt unencrypted tunnels from source NAT": (),
     "Set [`unannounced_vteps`](configuration.md#unannounced_vteps) on each host": (),
     "Open or block each published service that passes your rules in `DOCKER-USER`": (),

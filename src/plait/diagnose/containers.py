@@ -16,8 +16,8 @@ from plait.model.services import Service
 class ContainerReports:
     """The reports of the live hosts. Each speaks only for itself. `silent`: all other hosts.
 
-    `services`: by host, and then by project and workload. A host is missing if its agent is older, or can't
-    ask Docker. `failures`: by host, project and workload.
+    `services`: by host, and then by project and workload. A host is missing if its agent can't ask
+    Docker. `failures`: by host, project and workload.
     """
 
     def __init__(self, hosts: Sequence[HostState]) -> None:

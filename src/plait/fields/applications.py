@@ -104,7 +104,7 @@ def _service_row(
     records: Sequence[ContainerRecord],
     down: set[str],
 ) -> PlacementRow:
-    """Only ports show the containers of an older agent, and only records those without a port."""
+    """Only ports show the containers that have no record yet, and only records those without a port."""
     running = [record for record in records if runs(record) and record.host not in down]
     stopped = {f"{record.name}@{record.host}" for record in records if not runs(record)}
     ports = [port for port in ports if f"{port.shown_name}@{port.host}" not in stopped]

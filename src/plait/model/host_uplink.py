@@ -26,7 +26,7 @@ ABILITY = "host uplink"
 ROUTES = "host routes"
 """The ability of an agent to follow `Network.is_host_routed` and `Network.reaches_metadata`."""
 ROUTED_PORTS = "routed ports"
-"""The ability of an agent to follow `Publication.routed_from`."""
+"""The ability of an agent to follow `Publication.routed_from`. Only version 0.5.0 reads it."""
 DEVICE = "plait-host"
 """The host's end of the private link."""
 

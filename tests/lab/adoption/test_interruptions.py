@@ -1,15 +1,11 @@
 """The command, the agent or the whole host ends in the middle of a replacement."""
 
 import json
-import os
-import signal
 import subprocess
 import time
 from contextlib import contextmanager
-from unittest.mock import patch
 
 import pytest
-from tests.earlier import unpack
 from tests.lab.adoption.server import Server
 
 from plait.lab.host import plait_command
@@ -91,26 +87,3 @@ def test_containers_return_with_their_names_after_a_power_failure(server: Server
 
     wait_until(works, "all run, with their aliases and ports", timeout_s=60, every_s=0.5)
     assert server.drivers() == {"web": "plait"}
-
-
-def test_an_adopted_network_outlasts_a_rollback_and_is_undone_after_the_next_upgrade(h1: Server, tmp_path):
-    def restart_agent():
-        h1.engine.host.kill_agent(signal.SIGTERM)
-        h1.start_agent()
-        h1.lab.wait_ready("h1", timeout_s=120)
-
-    h1.network("web", "--label=com.docker.compose.project=blog")
-    h1.run("app", "web", "-p8080:80")
-    h1.run("db", "web", "-p127.0.0.1:5432:80")
-    bridges, traffic = h1.bridges(), h1.bridges_traffic()
-    h1.adopt("web")
-    try:
-        with patch.dict(os.environ, PYTHONPATH=str(unpack("b61fbb31", tmp_path))):
-            restart_agent()
-        assert "adopts no networks" in h1.adopt("--undo", "web", status=1)
-        h1.docker("restart", "app")
-        h1.assert_traffic(traffic)
-    finally:
-        restart_agent()
-    h1.adopt("--undo", "web")
-    assert h1.bridges() == bridges

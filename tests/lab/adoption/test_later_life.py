@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 from tests.earlier import unpack
 from tests.lab.adoption.server import Server
+from tests.releases.replay import LAST_RELEASE
 
 from plait.lab import engine
 from plait.lab.errors import CommandError
@@ -63,12 +64,9 @@ def test_networks_that_the_last_release_has_adopted_change_end_and_are_undone(h1
     h1.project(tmp_path / "wiki", APP)
     bridges = h1.bridges()
     h1.project(tmp_path / "blog", APP)
-    h1.network("idle")
-    with patch.dict(os.environ, PYTHONPATH=str(unpack("d9f6a7ed", tmp_path))):
+    with patch.dict(os.environ, PYTHONPATH=str(unpack(LAST_RELEASE.name, tmp_path))):
         restart_agent()
         h1.adopt("--all")
-        prune(h1)
-        wait_until(lambda: "idle" in h1.drivers(), "that release restores every network", timeout_s=60)
         h1.engine.host.ask("adopted")
     # The agent notices only edits after its first reading, which shows by the end of this fault.
     hidden = (tmp_path / "blog").rename(tmp_path / "hidden")

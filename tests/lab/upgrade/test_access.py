@@ -1,20 +1,16 @@
 """Sites, devices and suggested rules work while hosts have different versions, and no restriction is lost."""
 
-import os
 import signal
-import subprocess
 from contextlib import contextmanager
 
 import pytest
 from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.devices.laptop import Laptop, plait
-from tests.lab.forward.laptop import PLAIT, site_of
 from tests.lab.https.stage import Stage
-from tests.lab.upgrade.test_rolling import PATIENCE_S, THIS, WITH_DOCKER, WITH_REPLICA
+from tests.lab.upgrade.test_rolling import PATIENCE_S, RELEASED, THIS
 from tests.support.daemons.pebble import Pebble
 
-from plait import own_modules
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
@@ -46,7 +42,7 @@ def start_agent(lab, name, version):
         lab.host(name).start_agent(docker=True, reach="watch,gossip", lease_ttl_s=60, dns_upstreams=FAR_V4)
 
 
-@pytest.mark.parametrize("commit", WITH_DOCKER)
+@pytest.mark.parametrize("commit", RELEASED)
 def test_sites_and_devices_work_through_an_upgrade_and_back(lab, ca, tmp_path, commit):
     released = unpack(commit, tmp_path)
     for name in lab.hosts:
@@ -81,47 +77,10 @@ def test_sites_and_devices_work_through_an_upgrade_and_back(lab, ca, tmp_path, c
             plait(lab, f"status --wait {PATIENCE_S}")
             plait(lab, "why ana app --port 80")
             assert site in plait(lab, "http list").stdout
-    if commit in WITH_REPLICA:
-        private = stage.name()
-        for host in lab.hosts:
-            stage.run(
-                web, f"private-{host}", f"plait.http={private}", "plait.http.allow=192.0.2.1", host=host
-            )
-        for host, version in (("h2", THIS), ("h1", released), ("h2", released)):
-            wait_until(lambda: statuses(private) == [403, 403], f"{private} is restricted", timeout_s=90)
-            switch(host, version)
-            assert 200 not in statuses(private)
-        return
-
-    # This release records no DNS lookups, and has no restricted sites.
-    rules = plait(lab, "suggest --for 1s").stdout
-    assert "the DNS lookups on hosts with an older agent" in rules
-    assert "group: plait-proxy" in rules
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(own_modules, "_ROOT", released)
-        with site_of(lab, tmp_path) as older_api:
-            command = "ip", "netns", "exec", lab.host("h1").namespace, *PLAIT, "suggest", "--for=1s"
-            done = subprocess.run(
-                command, env=os.environ | older_api.laptop(), capture_output=True, text=True
-            )
-    assert done.returncode == 0, done.stderr
-    assert "the server records no DNS lookups" in done.stderr
-
-    # The older proxy would serve a restricted site to everybody, so neither host declares one.
-    private = {host: stage.name() for host in lab.hosts}
-    for host, name in private.items():
-        stage.run(web, f"private-{host}", f"plait.http={name}", "plait.http.allow=192.0.2.1", host=host)
-        stage.wait_for_problem(f"host {host}: containers: container 'private-{host}'")
-    assert plait(lab, "http list -q").stdout.split() == [site]
-    with programs_of(released):
-        assert "private-h1" in plait(lab, "status", status=3).stdout
-
-    switch("h2", THIS)
-    for name in private.values():
-        wait_until(lambda name=name: statuses(name) == [403, 403], f"{name} is restricted", timeout_s=90)
-
-    # The upgrade's steps require this, because the older agent ends at a restricted site's record.
-    for host, engine in stage.engines.items():
-        engine.docker("rm", "--force", f"private-{host}")
-    wait_until(lambda: plait(lab, "http list -q").stdout.split() == [site], "they are removed", timeout_s=60)
-    switch("h1", released)
+    private = stage.name()
+    for host in lab.hosts:
+        stage.run(web, f"private-{host}", f"plait.http={private}", "plait.http.allow=192.0.2.1", host=host)
+    for host, version in (("h2", THIS), ("h1", released), ("h2", released)):
+        wait_until(lambda: statuses(private) == [403, 403], f"{private} is restricted", timeout_s=90)
+        switch(host, version)
+        assert 200 not in statuses(private)

@@ -10,7 +10,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import SERVE, address, page, says, start, status, taking
 from tests.lab.docker.test_identity import ROUTES, rebuild
-from tests.lab.upgrade.test_rolling import PATIENCE_S, THIS, WITH_DOCKER, WITH_REPLICA
+from tests.lab.upgrade.test_rolling import PATIENCE_S, RELEASED, THIS
 from tests.releases.replay import LAST_RELEASE
 
 from plait.agent.api.calls import CallFailed
@@ -60,7 +60,7 @@ def deploy(lab, engines, host):
         )
 
 
-@pytest.mark.parametrize("commit", WITH_DOCKER)
+@pytest.mark.parametrize("commit", RELEASED)
 def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path, commit):
     released = unpack(commit, tmp_path)
     for name in lab.hosts:
@@ -143,7 +143,7 @@ def test_containers_keep_their_images_labels_until_their_next_start(lab, tmp_pat
     assert "next start" not in status(lab)
 
 
-@pytest.mark.parametrize("commit", WITH_REPLICA)
+@pytest.mark.parametrize("commit", RELEASED)
 def test_a_replica_with_unstored_containers_passes_an_upgrade_and_back(lab, tmp_path, commit):
     released, h1 = unpack(commit, tmp_path), lab.host("h1")
     for name in lab.hosts:

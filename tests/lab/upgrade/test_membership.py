@@ -4,14 +4,14 @@ import pytest
 from tests.earlier import unpack
 from tests.lab.installed.test_membership import INIT, one_link
 from tests.lab.installed.test_recovery import KEEP_COPY, SERVICES
-from tests.lab.upgrade.test_rolling import THIS, WITH_REPLICA
+from tests.lab.upgrade.test_rolling import RELEASED, THIS
 from tests.releases.record_cluster import JOIN, installation, shell, token_of
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("founder", ["released", "this"])
-@pytest.mark.parametrize("commit", WITH_REPLICA)
+@pytest.mark.parametrize("commit", RELEASED)
 def test_a_host_joins_and_recovers_with_the_files_of_the_other_version(tmp_path, commit, founder):
     released = unpack(commit, tmp_path)
     one, other = (released, THIS) if founder == "released" else (THIS, released)

@@ -16,6 +16,7 @@ import pytest
 from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.routing.conftest import wait_reaches
+from tests.releases.replay import LAST_RELEASE
 from tests.support.daemons import gobgp
 from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
@@ -28,21 +29,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-_BY_DEFAULT = "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a,65159631,1aa4a6bc"
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", _BY_DEFAULT).split(",")
-FIRST = "784d506"
-"""The oldest recorded release, which runs only if it is named. It can't encrypt, and has no fast path."""
-UNKNOWN_TO_FIRST = (
-    *("fast_path", "podman_storage", "metadata_addresses"),
-    *("encryption", "mesh_port", "mesh_network"),
-)
-"""The options of a lab's agents that it refuses."""
-AFTER_FIRST = {"port_first_packets_per_s": 0}
-"""The upgrade steps' option against a loss: Linux drops a device's packets while it gets its `clsact`."""
-WITH_DOCKER = [commit for commit in RELEASED if commit not in (FIRST, "0c95a5a4")]
-"""The releases that have the host uplink, sites and devices."""
-WITH_REPLICA = [commit for commit in WITH_DOCKER if commit != "d4fc2bff"]
-"""The releases that also have replicas, standby copies and restricted sites."""
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", LAST_RELEASE.name).split(",")
 pytestmark = pytest.mark.slow
 
 THIS = Path(__file__).parents[3] / "src"
@@ -51,7 +38,7 @@ FLOATING, SERVICE = "203.0.113.50", "10.2.0.200"
 INTENT = (
     "network create web --subnet 10.1.0.0/24 --subnet fd00:1::/64",
     "network create db --subnet 10.2.0.0/24 --subnet fd00:2::/64",
-    "network create office --external out",  # The first release has no --physical.
+    "network create office --external out",
     "subnet create 203.0.113.0/24 --network office --gateway 203.0.113.1 --pool 203.0.113.20-203.0.113.99",
     "router create edge",
     "router interface add edge --network web --network db",
@@ -66,10 +53,9 @@ INTENT = (
 class Cluster:
     """Three hosts with a client and a filtered server each. A version is the folder of its source."""
 
-    def __init__(self, lab: Lab, version: Path, reach: str, *, commit: str) -> None:
+    def __init__(self, lab: Lab, version: Path, reach: str) -> None:
         self.lab = lab
         self._reach = reach
-        self._commit = commit
         for host in lab.hosts.values():
             self.start_agent(host, version)
         lab.wait_ready(*lab.hosts, timeout_s=PATIENCE_S)
@@ -83,14 +69,9 @@ class Cluster:
         )
 
     def start_agent(self, host: LabHost, version: Path) -> None:
-        options = dict(AS_INSTALLED)
-        if self._commit == FIRST:
-            options |= AFTER_FIRST if version == THIS else dict.fromkeys(UNKNOWN_TO_FIRST)
         with pytest.MonkeyPatch.context() as patched:
             patched.setenv("PYTHONPATH", str(version))
-            agent = host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **options)
-        # An agent of 0c95a5a4 withdraws its endpoints if it has no answer by gossip within 0.5 s of joining.
-        agent.prefer()
+            host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **AS_INSTALLED)
 
     def command(self, version: Path, *lines: str) -> None:
         for line in lines:
@@ -168,13 +149,8 @@ class Cluster:
 
 
 @pytest.fixture
-def lab(commit: str, encryption: bool) -> Iterator[Lab]:
-    if commit == FIRST and encryption:
-        pytest.skip(f"{FIRST} can't encrypt")
-    fast_path = False if commit == FIRST else None
-    with Lab.up(
-        lab_name(), hosts=3, store="etcd", outside=True, encryption=encryption, fast_path=fast_path
-    ) as lab:
+def lab(encryption: bool) -> Iterator[Lab]:
+    with Lab.up(lab_name(), hosts=3, store="etcd", outside=True, encryption=encryption) as lab:
         yield lab
 
 
@@ -189,7 +165,7 @@ def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(
     with ExitStack() as echoes:
         if reach == "evpn":
             gobgp.join(lab.hosts.values())
-        cluster = Cluster(lab, released, reach, commit=commit)
+        cluster = Cluster(lab, released, reach)
         for server in cluster.servers.values():
             echoes.enter_context(UdpEcho(server.namespace, server.v4))
         for before, after in ((released, THIS), (THIS, released)):
@@ -198,10 +174,7 @@ def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(
                 cluster.an_endpoint_visits_all_hosts()
         for host in lab.hosts.values():
             log = host.agent_log.read_text().splitlines()
-            if commit == FIRST:
-                # After the downgrade it skips this later record of the state cache, as it should, but warns.
-                log = [line for line in log if "no facet is called 'known-store'" not in line]
-            # The same holds for the records that 0.6.0 has added.
+            # After the downgrade, it skips the records that 0.6.0 has added to the state cache, but warns.
             for record in ("tunnel-senders", "earlier-addresses", "spared-ports"):
                 log = [line for line in log if f"unknown record '{record}'" not in line]
             assert [line for line in log if "unreadable" in line or "Traceback" in line] == []

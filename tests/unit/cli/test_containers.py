@@ -1,7 +1,6 @@
 """A container's name, or its service of Compose, means all its ports in every command."""
 
 import asyncio
-import shutil
 
 import pytest
 from msgspec.structs import replace
@@ -140,51 +139,6 @@ def test_changes_apply_to_all_ports(shop, api: str) -> None:
     assert set(ask(shop, f"mirror create watch --port {api} --to shop/sql")["ports"]) == both
     ask(shop, f"port set {api} --disabled")
     assert having(shop, "enabled", False) == both
-
-
-@pytest.mark.parametrize(
-    ("before", "line"),
-    [
-        (f"group member add vault {API_IN_FRONT}", "port set NAME --group admins"),
-        ("", "port set NAME --no-port-security"),
-        (f"port set {API} --disabled", "port set NAME --enabled"),
-        ("", "group member add vault NAME"),
-        (f"group member add vault {API}", "group member remove vault NAME"),
-        ("", "connect NAME vault"),
-        (f"disconnect {API} vault", "disconnect vault NAME --forget"),
-        (f"qos set port {API} --dscp 10", "qos unset port NAME"),
-        ("", "mirror create watch --port NAME --to shop/sql"),
-        ("mirror create watch --port shop/web --to shop/sql", "mirror set watch --port NAME"),
-        ("service create orders --network web --port 80", "backend add orders NAME"),
-        ("", "publish NAME 8123:80 --network wan"),
-        ("", "floating create --network wan --port NAME"),
-        ("floating create --network wan --name front", "floating assign front NAME"),
-    ],
-)
-@pytest.mark.ci
-def test_a_ports_own_name_warns_when_it_opens_another_port(shop, tmp_path, before: str, line: str) -> None:
-    for each in filter(None, ("group create vault", "group create admins", before)):
-        ask(shop, each)
-    copy = shutil.copy(shop.file, tmp_path / "copy.db")
-    assert (
-        "whole" not in shop(*line.replace("NAME", f"container:{API}").split(), f"--store=sqlite://{copy}").err
-    )
-    answer = shop(*line.replace("NAME", API).split())
-    assert answer.code == 0
-    assert f"so this changes 1 port ({API_IN_FRONT}): write port:{API} for" in answer.err
-
-
-def test_a_ports_own_name_does_not_warn_when_other_ports_close_or_stay(shop) -> None:
-    ask(shop, "group create vault")
-    ask(shop, f"group member add vault port:{API}")
-    for line in ("group member remove vault NAME", "port set NAME --disabled", "disconnect NAME shop/web"):
-        shop.ok(*line.replace("NAME", API).split())
-
-
-def test_a_connection_in_a_file_warns_of_other_ports_and_passes_strict(shop, tmp_path) -> None:
-    (file := tmp_path / "rules.yaml").write_text(f"connections: [{{connect: [shop/web, {API}]}}]")
-    (warning,) = ask(shop, f"apply --strict -f {file}")["warnings"]
-    assert f"write port:{API} for" in warning
 
 
 @pytest.mark.ci

@@ -41,7 +41,9 @@ from plait.tasks import until_one_ends
 log = structlog.get_logger("plait.uplink")
 
 ORDER_FILE = "host-uplink.json"
-_OF_OLD_RELAY = Report(versions=(), fault="the relay of this host is too old for it: upgrade Plait there")
+_OF_OLD_RELAY = Report(
+    versions=(), fault="the relay of this host is older than 0.5.0: upgrade it to 0.5.0 first, by that manual"
+)
 _RECALLS_WITHIN_S = 2.0
 _SAVES_AGAIN_S = 5.0
 
@@ -236,7 +238,7 @@ async def end_host_uplink(line: HostConnections) -> None:
     """Run for ever: revoke the last order of a relay that still runs on a host without `--docker`."""
     while True:
         relay = await line.next_relay()
-        with suppress(OSError):  # A relay before version 0.5 has no host uplink.
+        with suppress(OSError):
             await relay.call("uplink_end")
         await relay.ended.wait()
 

@@ -180,7 +180,7 @@ class RemoteDocker(Part):
     async def _answer(self, path: str, body: bytes) -> bytes:
         # Only now is it certain that dockerd runs, by which the relay finds its files.
         if path == "/IpamDriver.RequestAddress" and not self._knows_fixed_addresses:
-            with suppress(OSError):  # A relay before version 0.4 lacks the call.
+            with suppress(OSError):
                 fixed = await self._line.need_relay().call("fixed_addresses", returns=frozenset[str])
                 self._site.own.addresses.withheld = fixed
             self._knows_fixed_addresses = True

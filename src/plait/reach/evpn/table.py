@@ -237,7 +237,7 @@ def _is_of_other_cluster(route: MacRoute, network: str, segment: Segment) -> boo
         return False
     if not route.record:
         return is_of_plait(route)
-    try:  # An agent before version 0.3 has no private targets.
+    try:  # The record decides if the route has lost its private target.
         return codec.decode(Endpoint, route.record).network != network
     except Invalid:
         return False  # `Table._record` reports it.

@@ -14,7 +14,7 @@ _REACHED = b"+"
 
 
 class FollowedStores:
-    """The stores of this host and of the others. Hosts of earlier versions name none."""
+    """The stores of this host and of the others."""
 
     def __init__(self) -> None:
         self._cards: dict[str, bytes] = {}

@@ -58,19 +58,19 @@ def test_a_host_without_containers_gets_the_labels_only_with_its_guard():
     assert h2.moved["shop"].labels == h1.moved["shop"].labels != {}
 
 
-@pytest.mark.parametrize("option", ["notice", "refuse", None])
+@pytest.mark.parametrize("option", ["notice", "refuse"])
 def test_the_agent_gets_the_labels_of_the_files_once_and_before_it_can_refuse_them(option):
     h1, _ = shop(api=LABELLED)
     h1.image_labels, h1.instances[0].status = option, "exited"
     taken = h1.move()
     noted = {"api": {"plait.service": "api:80", "plait.health": "http:/$a"}}
-    assert h1.moved["shop"].labels == (noted if option else {})
+    assert h1.moved["shop"].labels == noted
     is_noted_first = taken[1:3] == ["note the labels of project shop", "adopt network shop_default"]
     assert is_noted_first == (option == "refuse")
     h1.move()
     assert h1.move() == []
     h1.world.config = config_of(db=NAMED, web={}, api=mounting("./a:/a"))
-    assert h1.move()[1:] == ["guard project shop"] * bool(option) + ["start api, db, web"]
+    assert h1.move()[1:] == ["guard project shop", "start api, db, web"]
     assert h1.moved["shop"].labels == {}
 
 
