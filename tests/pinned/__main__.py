@@ -24,7 +24,7 @@ def recorded(pins: list[str]) -> str:
     """Return the texts as the commit that last changed the digests prints them."""
     commit = subprocess.check_output(["git", "log", "-1", "--format=%H", "--", DIGESTS], text=True).strip()
     with TemporaryDirectory() as folder:
-        archive = subprocess.check_output(["git", "archive", commit, "src", "tests"])
+        archive = subprocess.check_output(["git", "archive", commit, "src", "tests", "docgen"])
         subprocess.run(["tar", "-xC", folder], input=archive, check=True)
         command = [sys.executable, "-m", "tests.pinned", "print", *pins]
         environment = os.environ | {"PYTHONPATH": f"{folder}/src"}
