@@ -71,6 +71,16 @@ def test_the_package_is_installed_without_such_a_container(tmp_path: Path, scrip
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.parametrize(
+    ("installed", "is_refused"),
+    [("0.1.0", True), ("0.4.0+20261201.120000", True), ("0.5.0~20261224.120000", False), ("0.10.0", False)],
+)
+def test_the_package_replaces_no_version_before_0_5(tmp_path: Path, installed: str, is_refused: bool) -> None:
+    done = on_host(f"sh {PREINST} upgrade {installed}", tmp_path)
+    assert (done.returncode, done.stderr.count("\n")) == (is_refused, is_refused)
+    assert (f"Plait {installed}: first upgrade all hosts to 0.5.0" in done.stderr) == is_refused
+
+
 def test_the_relay_detaches_only_those_containers_and_removes_their_rules(tmp_path: Path) -> None:
     if not shutil.which("nft", path="/usr/sbin:/sbin:/usr/bin"):
         pytest.skip("nft is missing")
