@@ -21,7 +21,7 @@ from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import GENERIC, INTERNAL, SOCKET, NetworkRequest, Pool
 from plait.docker.swarm.allocator import SwarmAllocator
 from plait.docker.swarm.catalog import Catalog, Catalogs, SwarmNetwork
-from plait.docker.swarm.manager import STUCK_AFTER_S, SwarmManager
+from plait.docker.swarm.catalog_writer import STUCK_AFTER_S, CatalogWriter
 from plait.docker.swarm.services import follow_catalogs
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import Intent, IntentError, NotFound
@@ -49,7 +49,7 @@ class SwarmNode(Part):
     def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue, networks: DockerNetworks) -> None:
         self.catalogs = Catalogs(site)
         self.allocator = SwarmAllocator(site, engine)
-        self._manager = SwarmManager(site, engine, queue, self.catalogs, self.allocator)
+        self._writer = CatalogWriter(site, engine, queue, self.catalogs, self.allocator)
         self._site = site
         self._engine = engine
         self._queue = queue
@@ -76,7 +76,7 @@ class SwarmNode(Part):
         if self._catalog.id and not self._site.own.replica.outage:
             with suppress(*UNAVAILABLE):  # The next survey reports labels that the store lacks.
                 async with asyncio.timeout(_STORED_WITHIN_S):
-                    await self._manager.store_labels(self._catalog)
+                    await self._writer.store_labels(self._catalog)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -110,8 +110,8 @@ class SwarmNode(Part):
                 log.info("plugin of the swarm is enabled again", plugin=plugin.name)
                 await self._engine.enable_plugin(plugin.name)
         if plugins and not self._is_manager and self._id not in self._catalog.managers:
-            self._manager.rest(now)  # A worker's Docker would log each question as an error.
-        elif await self._manager.follow(self._id, [plugin.name for plugin in plugins], now):
+            self._writer.rest(now)  # A worker's Docker would log each question as an error.
+        elif await self._writer.follow(self._id, [plugin.name for plugin in plugins], now):
             return STUCK_AFTER_S
         return _ASKS_EVERY_S if plugins or self._id else None
 
@@ -119,7 +119,7 @@ class SwarmNode(Part):
         if id == self._id:
             return
         if self._id in self._catalog.managers:
-            self._queue.add(self._catalog.id, partial(self._manager.resign, node=self._id))
+            self._queue.add(self._catalog.id, partial(self._writer.resign, node=self._id))
         self._id = id
         self._site.own.records.note(_NOTES, _NODE, id or None)
         self._follow_catalog()

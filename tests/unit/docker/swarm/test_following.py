@@ -227,13 +227,13 @@ def test_services_of_any_names_have_names_of_their_own() -> None:
 
 
 async def test_a_slow_manager_does_not_replace_a_newer_catalog(leader: Node, swarm: Swarm) -> None:
-    key, manager = keys.swarm_catalog("s1"), leader.plugin.swarm._manager
+    key, writer = keys.swarm_catalog("s1"), leader.plugin.swarm._writer
     await leader.follow()
     read = (await swarm.store.get([key])).items
     outdated = replace(decode_catalogs([read[key].value])["s1"], managers=("h1", "h3"))
     swarm.serve("api", "10.0.0.2", labels={"plait.groups": "closed"})
     await leader.follow()
     newer = (await swarm.store.get([key])).items
-    assert not await manager._replace_catalog(read, outdated)
+    assert not await writer._replace_catalog(read, outdated)
     assert (await swarm.store.get([key])).items == newer
-    assert await manager._replace_catalog(newer, outdated)
+    assert await writer._replace_catalog(newer, outdated)

@@ -37,8 +37,8 @@ _NAMED = 5
 _FAULTS, _LABELS = "swarm's tasks", "swarm's labels"
 
 
-class SwarmManager:
-    """It does nothing on a worker."""
+class CatalogWriter:
+    """Writes the catalog beside a swarm's manager, and does nothing on a worker."""
 
     def __init__(
         self,
