@@ -43,7 +43,7 @@ not separate the two connections.
 In the tunnel, the marker identifies the service's port and the backend.
 
 A connection's `ct_label` identifies its backend, because a backend's slots may change until the backend is in
-the store. `ct_mark` also holds a slot, because earlier versions write and read only the mark. Replies pass
+the store. `ct_mark` also holds a slot, as the flows of version 0.5.0 write and read it there. Replies pass
 the published zone, too, because conntrack gives up on a connection after 64 KiB or 30 s if it sees only one
 direction.
 """

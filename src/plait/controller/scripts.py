@@ -90,7 +90,7 @@ save() {
 echo "$issued_ms" | save issued
 """
 
-# An earlier version of the package would refuse the option, but ignores its variable.
+# A package that lacks the option would refuse it, but ignores its variable.
 _START_RELAY = """\
 umask 022
 systemctl enable --quiet --now plait-docker-relay

@@ -429,7 +429,7 @@ def publication_problems(
 
 
 def version_problems(hosts: Sequence[HostState], pool: Pool) -> list[Problem]:
-    """Return one problem that names the running agents and controllers of a version before 0.5.0."""
+    """Return one problem that names the agents and controllers that are too old to run beside this one."""
     versions = {f"controller {name}": controller.version for name, controller in pool.controllers.items()}
     for state in hosts:
         if state.live and state.health and state.agentless is None:

@@ -166,7 +166,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     `listen`: the host address for ports that are published without one; "": all addresses.
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
     `lacks_host_uplink`: its containers get no egress and no `-p` by the host uplink.
-    `allows_host_gateway`: before version 0.5, its host without an agent gave containers that bridge.
+    `allows_host_gateway`: its host without an agent once gave containers that bridge.
     `earlier_containers`: the ids of its containers from that time, or `UNLISTED`; None: its host has an
     agent, or no later version has served it yet.
     `bridge`: the bridge that it replaces, if it is adopted.

@@ -31,7 +31,7 @@ async def check_service(commit: Commit, before: Service | None, after: Service |
         return await _check_new_service(commit, after)
     action, backends = f"change service {before.name!r}", await _backends(commit, before.id)
     uses = await commit.after.below(keys.used.prefix(before.id))
-    if after is None:  # An agent of an earlier version deletes the service of a site.
+    if after is None:  # Only the unused service of a site may be deleted.
         return commit.require(before.is_auxiliary and not backends and not uses, action)
     ids = (use.partition("/")[2] for use in uses if use.startswith(f"{relations.PUBLICATION}/"))
     published = decoded(Publication, [await commit.after.peek(keys.publication(id)) for id in ids])
@@ -183,7 +183,7 @@ async def check_application(commit: Commit, before: Application | None, after: A
     known = {(copy.service, copy.host): (copy.mounts, copy.former_names) for copy in before.data_copies}
     watched = {(copy.service, copy.host): copy.watched for copy in before.data_copies}
     for copy in after.data_copies:
-        # Version 0.3 drops both fields. A former name would let a later handover move another service's data.
+        # A former name would let a later handover move another service's data.
         mounts, names = known.get((copy.service, copy.host), ((), ()))
         commit.require(copy.host == commit.host or copy.mounts in (mounts, ()), action)
         commit.require(

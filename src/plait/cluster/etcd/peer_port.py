@@ -2,7 +2,7 @@
 
 The kernel chooses the source of a manager's connections, and a new or moved manager is in no list yet. So a
 manager also proves its source by a request with its certificate, which needs no quorum, and which each
-renewal repeats. A cluster at etcd's usual ports has no filter, because earlier versions send no such request.
+renewal repeats. A cluster at etcd's usual ports has no filter.
 """
 
 import asyncio

@@ -135,7 +135,7 @@ class Channel:
 
 
 def is_unknown_call(error: OSError) -> bool:
-    """Return whether the other side lacks a call, because it is of an earlier version."""
+    """Return whether the other side lacks a call, because it has another version."""
     return str(error).startswith("no call ")
 
 

@@ -122,7 +122,7 @@ def _guarded_file(project: Project, missed: Sequence[str]) -> OverrideFile:
     if not missed and _WITHOUT_GATEWAY not in before:
         return network_file(project.config)
     remarks = [Message(f"the containers get no egress and no -p, because {why}", _REMEDY) for why in missed]
-    # Version 0.4 has written the value plait, and Compose would create a network again for another value.
+    # The file may have the value plait, and Compose would create a network again for another value.
     is_former = not missed and f"{options.GATEWAY}: none" not in before
     if is_former:
         problem = "from version 0.5 on, a container of this project has egress once it is created again"

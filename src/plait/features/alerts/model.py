@@ -64,7 +64,7 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class JournalRecord(Entity, frozen=True, kw_only=True, gc=False):
     """The incidents, the oldest first, and the host that keeps them.
 
-    `news` is a field of its own, because an earlier version would send the end of an unknown incident.
+    `news` is a field of its own, because a reader that lacks it would send the end of such an incident.
     """
 
     kind: ClassVar[str] = "journal of problems"

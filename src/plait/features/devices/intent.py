@@ -177,7 +177,7 @@ class Devices(NamedObjects[Device]):
         """Remove a device with its ports. Raises NotFound."""
         device = await self._set_networks(await self.get(ref), ())
         port, _ = await read_object(self.store, Port, keys.port(device.network, device.port))
-        if port is None:  # An earlier release, which knows no devices, has deleted it.
+        if port is None:  # The device's record has outlasted its port.
             await remove_object(self.store, Device, DEVICE.key(device.id), f"device {ref!r}")
         else:
             await self._ports.delete_all([port])

@@ -79,7 +79,7 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     @property
     def needs_schema(self) -> int:
-        """An earlier version would change the groups of only the first port."""
+        """A reader of a lower schema would change the groups of only the first port."""
         return 6 if self.others else 1
 
     @property

@@ -65,7 +65,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
     """A lease with the position and the holder's time of its last renewal in the list.
 
     It ends `ttl_s` after that at the latest, and `short_ttl_s` after any renewal, if that is set. With
-    `has_pulses`, further renewals are pulses. Earlier versions know only `ttl_s`.
+    `has_pulses`, further renewals are pulses.
     """
 
     ttl_s: float

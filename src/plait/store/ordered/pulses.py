@@ -23,7 +23,7 @@ from plait.store.ordered.entries import Lease
 
 FEW_LEASES = 16
 LIST_EVERY_S = 300.0
-"""A lease with pulses is renewed in the list this often, for earlier versions, which read no pulses."""
+"""A lease with pulses is renewed in the list this often, for readers that know no pulses."""
 
 _AFTER_A_LATE_ONE = 8
 

@@ -172,7 +172,7 @@ class Programs(WayMaps):
         try:
             self._take_over(left["openings"], left["ways"])
         except KeyError:
-            pass  # Programs of an earlier version have none.
+            pass  # The replaced programs have no such maps.
         finally:
             for unused in left.values():
                 unused.close()
