@@ -77,13 +77,14 @@ class Agent:
             others=make_reach(self.engine),
             links=self.links,
             ask_docker=host.docker.ask,
+            has_agent=host.relay is None,
             relay=host.relay,
             host_uplink=Uplink(),
         )
         attachments = Attachments(site)
         self.plugin = DockerPlugin(site, attachments)
-        self.plugin._engine._socket = self.plugin._containers._engine._socket = host.docker
-        self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
+        self.plugin.parts.engine._socket = host.docker
+        self.remembered = asyncio.create_task(self.plugin.parts.endpoints.remember())
         parts = (self.own, self.own.containers, feed, attachments, attachments.containers)
         self.tasks = [*map(asyncio.create_task, (*(part.run() for part in parts), self.plugin.follow()))]
 

@@ -123,7 +123,7 @@ async def test_a_start_lists_the_containers_if_docker_s_files_can_t_be_read(host
 
 @on_host
 async def test_join_sets_an_mtu_that_the_link_lacks(host, docker):
-    with patch.object(host.agent.plugin.endpoints._attachments, "link_mtu", return_value=1280):
+    with patch.object(host.agent.plugin.parts.endpoints._attachments, "link_mtu", return_value=1280):
         async with counted(host) as counts:
             await run(docker, "web")
     assert counts["MTUs set"] == 1

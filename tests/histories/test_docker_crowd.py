@@ -13,6 +13,7 @@ from tests.histories.test_docker_faults import on_host, run
 from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
+from plait.docker.containers.inventory import Inventory
 from plait.docker.driver import starting
 from plait.net.docker.engine import DockerEngine
 
@@ -89,7 +90,7 @@ async def test_a_restart_waits_for_no_inspection_if_all_others_are_in_its_networ
     await run(docker, "other")
     web = await run(docker, "web")
     address = web.endpoints["back"]["IPAddress"]
-    with patch.object(host.agent.plugin._starting, "_inspect") as inspect:
+    with patch.object(host.agent.plugin.parts.starting, "_inspect") as inspect:
         await restart(docker, web)
     assert (inspect.call_count, web.endpoints["back"]["IPAddress"]) == (0, address)
 
@@ -110,7 +111,7 @@ async def test_only_a_container_with_a_removed_one_s_name_costs_a_list_and_gets_
 def test_a_starting_docker_is_left_with_few_abandoned_lists():
     async def boot():
         engine = Mock(containers=Mock(side_effect=asyncio.Event().wait))
-        containers = starting.StartingContainers(engine)
+        containers = starting.StartingContainers(engine, Inventory(), lambda id, name: ())
         options = {"sandbox": "", "by_networks": False, "identify": None}
         for _ in range(60):
             assert await containers.candidates("n", "e", {}, None, **options) is None

@@ -9,7 +9,6 @@ from tests.histories.test_containers import Disk, Link
 from tests.histories.test_docker import VERSIONS, docker_host
 from tests.histories.test_stores import rush
 
-from plait.docker.adoption.keeper import AdoptedNetworks
 from plait.docker.driver.protocol import refusal
 from plait.net.links import LinkUnusable
 
@@ -282,9 +281,7 @@ async def test_the_status_names_a_refused_start_on_a_host_without_store_and_repl
 async def test_adoptions_wait_for_the_store_on_a_host_without_a_replica(host, docker):
     restart_without_records(host)
     plugin = host.agent.plugin
-    host.agent.tasks.append(
-        keeper := asyncio.create_task(AdoptedNetworks(plugin._site, plugin.networks).run())
-    )
+    host.agent.tasks.append(keeper := asyncio.create_task(plugin.parts.adopted.run()))
     for is_cut in (True, False):
         host.set_cut(is_cut)
         await asyncio.sleep(30)

@@ -83,7 +83,7 @@ async def close_ports(host, barred=()):
         former = encode(replace(docker, allows_host_gateway=is_allowed, earlier_containers=None))
         await host.intent.store.commit([], [Put(keys.docker("h1", docker.id), former)])
     await asyncio.sleep(2)
-    await host.agent.plugin.without_uplink.close_ports()
+    await host.agent.plugin.parts.without_uplink.close_ports()
 
 
 async def upgrade(host, *, barred=(), on_bridge=False):
@@ -234,20 +234,20 @@ async def test_a_host_without_docker_networks_is_upgraded_once_unless_it_is_new(
     mark_if_new(memory)
     engine.change(from_disk(memory.load()))
     await asyncio.sleep(2)
-    await host.agent.plugin.without_uplink.close_ports()
+    await host.agent.plugin.parts.without_uplink.close_ports()
     await publish(PortNumber(8081, 80))
     assert await is_closed(host) != is_new
 
     host.agent.link.lose()  # The relay connects again while the store is unavailable.
-    await asyncio.wait_for(host.agent.plugin.without_uplink.close_ports(), 5)
+    await asyncio.wait_for(host.agent.plugin.parts.without_uplink.close_ports(), 5)
     assert engine.view.get(EarlierPublications, "").ids == (set() if is_new else {earlier.id})
 
 
 @in_virtual_time
 async def test_the_published_ports_of_that_time_are_noted_until_they_end(host):
     async def noted():
-        await host.agent.plugin.without_uplink.close_ports()
-        await host.agent.plugin.without_uplink.list_remaining("")
+        await host.agent.plugin.parts.without_uplink.close_ports()
+        await host.agent.plugin.parts.without_uplink.list_remaining("")
         return (host.agent.engine.view.get(EarlierPublications, "") or EarlierPublications()).ids
 
     await start(host, "front", labels={"plait.service": "shop:80"})

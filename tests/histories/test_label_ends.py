@@ -233,8 +233,8 @@ async def test_a_container_that_starts_during_a_partition_gets_its_ended_service
 @on_two_hosts
 async def test_a_host_leaves_no_group_and_no_report_after_its_last_network(h1, h2):
     await h2.docker.stop(await run(h2.docker, "last", ALL), remove=True)
-    (network,) = await h2.agent.plugin.networks.all()
-    await h2.agent.plugin.networks.remove(network.id)
+    (network,) = await h2.agent.plugin.parts.networks.all()
+    await h2.agent.plugin.parts.networks.remove(network.id)
     assert await made(h1) == set()
     assert [*(await h1.intent.store.snapshot(keys.HOST_REPORTS)).items] == [keys.label_needs("h1")]
 

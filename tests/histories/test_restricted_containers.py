@@ -337,7 +337,9 @@ async def test_a_container_of_podman_is_attached_with_its_restrictions(site, kin
     plugin, settings = host.agent.plugin, ContainerSettings(workload="pg")
     if kind == "disabled":
         report_as_the_agent(host)
-    port = (await attach(plugin._site, plugin.endpoints._attachments, "podman/pg", wanted, settings)).port
+    port = (
+        await attach(plugin._site, plugin.parts.endpoints._attachments, "podman/pg", wanted, settings)
+    ).port
     assert (port.groups, port.enabled, port.qos) == (of_docker.groups, of_docker.enabled, of_docker.qos)
 
 
@@ -474,7 +476,10 @@ async def test_a_container_of_podman_keeps_its_restrictions_after_a_rename(site,
     async def start(id, name):
         plugin = host.agent.plugin
         write_database(storage, {id: {}})
-        attachments, settings = plugin.endpoints._attachments, ContainerSettings(workload=name, podman_id=id)
+        attachments, settings = (
+            plugin.parts.endpoints._attachments,
+            ContainerSettings(workload=name, podman_id=id),
+        )
         await attachments.detach(id)
         spec = PortSpec(network="back", aliases=tuple(filter(is_alias, (name, id))))
         wanted = AttachmentSpec(port=spec, link=Veth(interface="eth0"))

@@ -113,6 +113,7 @@ class Driver:
         can_have_host_uplink: bool = True,
     ) -> None:
         self.config = config
+        self.has_agent = tenure is None
         self.vtep = vtep
         self.parts = Parts()
         self.switch = SwitchLink()
@@ -125,19 +126,19 @@ class Driver:
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_replica(replica_disk)
-        self._wire_feeds(tenure, can_have_host_uplink=can_have_host_uplink)
+        self._wire_feeds(can_have_host_uplink=can_have_host_uplink)
         self.parts.add(
             PacketServices(self.engine, self.switch, self.store, query_interval_s=config.multicast_query_s)
         )
-        if tenure is None:
+        if self.has_agent:
             self.parts.add(EarlierVirtualIps(self.engine, self.store))
-        is_new = tenure is None and not self._has_last_view  # A controller keeps no whole view of a host.
+        is_new = self.has_agent and not self._has_last_view  # A controller keeps no whole view of a host.
         self.parts.add(
             TunnelSenderCheck(self.engine, self.switch, vtep, is_new=is_new, declared=config.declared_vteps)
         )
         self._wire_switch(access)
         self._wire_reports()
-        if config.self_checks and tenure is None:
+        if config.self_checks and self.has_agent:
             self._wire_self_checks()
         self.parts.add(Inspection(self))
         for extension in extensions:
@@ -181,9 +182,9 @@ class Driver:
                 engine.on_endpoint(endpoint.port, endpoint)
         self.parts.add(self.own)
 
-    def _wire_feeds(self, tenure: HostClaim | None, *, can_have_host_uplink: bool) -> None:
+    def _wire_feeds(self, *, can_have_host_uplink: bool) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
-        self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
+        self._hosts, interest = FollowedHosts(self, may_probe=self.has_agent), Interest()
         planes = ReachPlanes(
             self, self._hosts.living, on_state=self._on_reach_state, on_gone=self._record_of_host.lose
         )
@@ -286,6 +287,7 @@ class Driver:
             self.reach,
             self._takes_offloads,
             host_uplink=self.parts.find(HostUplink),
+            has_agent=self.has_agent,
             parts=self.parts,
         )
 

@@ -57,7 +57,8 @@ class Site:
     and `engine.view` and `ports` have the results.
 
     `others`: None if there are no other hosts. `takes_offloads`: whether endpoints may leave
-    checksums and segments to the host. `relay`: None if the frontend runs on the host itself, in its agent.
+    checksums and segments to the host. `has_agent`: the frontend runs on its host, and can read its files.
+    Otherwise a controller runs it, and gives Docker's frontend the host's `relay`.
     `host_uplink`: None on a host with neither an agent nor a relay."""
 
     config: Config
@@ -67,15 +68,11 @@ class Site:
     others: "ReachFeed | None" = None
     takes_offloads: Callable[[], bool] = lambda: True
     links: HostLinks = field(default_factory=HostLinks)
+    has_agent: bool = True
     relay: Relay | None = None
     host_uplink: "HostUplink | None" = None
     parts: Parts = field(default_factory=Parts)
     _intents: Recent[str, Intent] = field(default_factory=Recent)
-
-    @property
-    def has_agent(self) -> bool:
-        """Whether the frontend runs on its host, and can read its files. Otherwise a controller runs it."""
-        return self.relay is None
 
     @property
     def store(self) -> Store:

@@ -1,5 +1,6 @@
 """Plait for Docker. CONTRIBUTING.md has a reading path through `docker run`, an adoption and a move.
 
+parts.py     constructs the parts of driver/ and containers/
 driver/      answers Docker's calls for networks, addresses and endpoints
 containers/  follows Docker's containers, whose names and labels take effect
 adoption/    replaces Docker's bridges under running containers, and restores them

@@ -95,8 +95,8 @@ class Attachments(Part):
         self.containers = ContainerReconciler(site)
         self.unconfirmed: set[str] = set()
         """The ids of the ports whose containers have started without the switch."""
-        self.on_lost_link: Callable[[Port], None] = lambda port: None
-        """It is called before the port of a link that another program has deleted is removed."""
+        self.lost_link_watchers: list[Callable[[Port], None]] = []
+        """Each is called before the port of a link that another program has deleted is removed."""
         self._has_refused_link = False
         """The last attempt to create a link has failed."""
         self._is_swept = False
@@ -534,7 +534,8 @@ class Attachments(Part):
             if has_link and await self._port_at(device, self._site.store) is not None:
                 raise StoreError(f"the store still has the port of {device}")
             if port is not None:
-                self.on_lost_link(port)
+                for watcher in self.lost_link_watchers:
+                    watcher(port)
             await self._remove(device)
             log.info("leftover removed", device=device, was="a link" if has_link else "a port")
 

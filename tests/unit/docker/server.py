@@ -13,7 +13,6 @@ from tests.histories.test_docker import Agent, Switch
 from tests.histories.test_stores import rush
 
 from plait.agent.part import Part
-from plait.docker.adoption.keeper import AdoptedNetworks
 from plait.intent import Intent
 from plait.model.entities import Network
 from plait.net.docker.activation import EngineSocket
@@ -34,7 +33,7 @@ class Server:
         self.agent = Agent(self)
         self.site = self.agent.plugin._site
         self.calls = dict(self.agent.plugin.handlers())
-        self.add(AdoptedNetworks(self.site, self.agent.plugin.networks))
+        self.add(self.agent.plugin.parts.adopted)
 
     def add(self, part: Part) -> None:
         self.calls |= part.handlers()

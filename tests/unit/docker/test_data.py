@@ -351,7 +351,7 @@ async def test_the_agent_records_whether_a_service_has_changed_a_bind_mount(clus
 
     monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
     files, inodes = {"/etc/db.json": DataContents(files=1, digest="first")}, {"/etc/db.json": 1}
-    watch = h1.agent.plugin._containers.guard.data.watch
+    watch = h1.agent.plugin.parts.guard.data.watch
     watch.disk = Disk(lambda _: files["/etc/db.json"], lambda *_: True, lambda _: inodes["/etc/db.json"])
     running = asyncio.create_task(watch.run())
     await cluster.place("h1")

@@ -5,8 +5,8 @@ import json
 import msgspec
 import pytest
 from tests.unit.agent.scene import on_each_state
-from tests.unit.docker.test_containers import STOPPED, Dockerd
-from tests.unit.frontends.sites import Relay, site_of
+from tests.unit.docker.test_containers import STOPPED
+from tests.unit.frontends.sites import site_of
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
@@ -35,7 +35,7 @@ async def test_a_container_that_misses_remote_names_is_reported(tmp_path, settin
     engine, states = Engine("h1"), []
     on_each_state(engine, states.append)
     config = Config(host="h1", state_dir=tmp_path)
-    site = site_of(config, MemoryStore(), engine, relay=None if has_agent else Relay(Dockerd().ask))
+    site = site_of(config, MemoryStore(), engine, has_agent=has_agent)
     other_names = OtherNames.REFUSE if "Dns" in settings else OtherNames.FORWARD
     port = Port(id="p", name="web", network="n", mac="02:00:00:00:00:01", host="h1", other_names=other_names)
     neighbour = Endpoint(network="n", port="r", mac="02:00:00:00:00:02", host=host)

@@ -122,7 +122,9 @@ async def test_an_endpoint_that_joins_while_its_network_s_list_is_under_way_stay
         return listed
 
     async def create_and_join():
-        await server.agent.plugin.endpoints.create(*about.values(), msgspec.convert(interface, Interface))
+        await server.agent.plugin.parts.endpoints.create(
+            *about.values(), msgspec.convert(interface, Interface)
+        )
         docker.connecting[about["EndpointID"]] = "second"
         await docker.call("Join", **about, SandboxKey="/run/docker/netns/second")
 
@@ -146,9 +148,9 @@ async def test_an_endpoint_that_has_not_joined_yields_only_to_a_start_in_its_net
     await request("02:00:00:00:00:20")
     await server.agent.own.sync()
     await restart_agent(server)
-    before = (await server.agent.plugin.endpoints.keys(), await ports(server))
+    before = (await server.agent.plugin.parts.endpoints.keys(), await ports(server))
     await request("02:00:00:00:00:20")  # Its own next call.
-    assert (set(await server.agent.plugin.endpoints.keys()), await ports(server)) == (
+    assert (set(await server.agent.plugin.parts.endpoints.keys()), await ports(server)) == (
         set(before[0]),
         before[1],
     )

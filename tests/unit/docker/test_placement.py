@@ -56,7 +56,7 @@ async def test_a_refused_service_keeps_its_network_and_is_refused_again(server, 
     server.docker.version = version
     await server.add_network("back", "10.1.0.0/27")
     await place(server, "h2")
-    server.agent.plugin._starting.has_started = has_events
+    server.agent.plugin.parts.inventory.has_started = has_events
     db = await server.run("db", "back", labels=of_service("db"))
     await server.docker.start(db)
     assert (db.state, db.networks) == ("created", ("back",))

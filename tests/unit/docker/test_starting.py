@@ -3,6 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
+from plait.docker.containers.inventory import Inventory
 from plait.docker.driver.starting import StartingContainers
 
 
@@ -23,7 +24,7 @@ class Docker:
 async def test_containers_that_wait_for_their_turn_are_found_once():
     docker = Docker("a", "b", "c", "stopped")
     docker.unlocked["stopped"].set()
-    starting = StartingContainers(docker)
+    starting = StartingContainers(docker, Inventory(), lambda id, name: ())
     for waiting in ("abc", "bc", "c"):
         assert await starting.among({*waiting, "stopped"}, "web", {}) == set(waiting)
         docker.unlocked[waiting[0]].set()

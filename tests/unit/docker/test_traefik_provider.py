@@ -11,7 +11,6 @@ import pytest
 from tests.support.ports import free_port
 from tests.unit.docker.server import Server, on_server
 from tests.unit.docker.test_traefik_settings import ENDPOINT, traefik_process
-from tests.unit.frontends.sites import Relay
 
 from plait.docker.traefik import provider, settings
 from plait.model.codec import encode
@@ -161,7 +160,7 @@ async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefi
 
 @on_server
 async def test_a_controller_opens_no_socket_for_a_host_without_an_agent(server, listeners):
-    site = replace(server.site, relay=Relay(server.docker.ask))
+    site = replace(server.site, has_agent=False)
     server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
     await server.add_network("front", "10.1.0.0/27")
     await start_traefik(server)

@@ -22,8 +22,8 @@ class SiteWithDocker(Site):
 class Relay:
     """A relay that finds no files of Docker's. `detached`: the devices that the controller has named."""
 
-    def __init__(self, ask_docker=None):
-        self.ask_docker, self.detached = ask_docker, set()
+    def __init__(self):
+        self.detached = set()
 
     async def saved_container(self, sandbox):
         return None

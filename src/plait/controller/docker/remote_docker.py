@@ -148,7 +148,7 @@ class RemoteDocker(Part):
                 relay.close()
 
     async def _serve(self, relay: Channel) -> None:
-        await self._docker.endpoints.remember()
+        await self._docker.parts.endpoints.remember()
         await self._close_earlier_ports()
         self._knows_fixed_addresses = False
         relay.handlers = {"docker": self._answer}
@@ -170,8 +170,8 @@ class RemoteDocker(Part):
         """This comes before the first order of the host uplink, and needs the store only once."""
         async for retry in Retry():
             try:
-                if self._docker.without_uplink is not None:
-                    await self._docker.without_uplink.close_ports()
+                if self._docker.parts.without_uplink is not None:
+                    await self._docker.parts.without_uplink.close_ports()
                 break
             except (IntentError, StoreError) as error:
                 if retry.is_new(str(error)):

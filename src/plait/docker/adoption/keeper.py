@@ -94,7 +94,7 @@ class AdoptedNetworks(Part):
         """It is set at the end of the pass that begins next."""
         self._watched: set[str] = set()
         """The ids of the adopted networks and of the reservation, unless this part is removing them."""
-        networks.after_removal = self._await_decision
+        networks.removal_watchers.append(self._await_decision)
 
     @cached_property
     def _conditions(self) -> "Conditions":

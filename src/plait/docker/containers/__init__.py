@@ -1,6 +1,7 @@
 """This host's containers. The plugin's calls name no container, so the agent also follows Docker's events.
 
 follower        follows the events, and inspects containers
+inventory       what it has seen, and the inspections that other parts ask for
 identities      who a container is: its image's labels, and the service of a hook
 images          the labels and the content of their images, also of deleted ones
 describing      an inspected container as the record that all engines share

@@ -4,12 +4,13 @@ It records the data of its containers in their applications, and keeps other hos
 of its view. `placement.py` applies the verdicts to its own containers.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from math import inf
 
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.inventory import Doubts, Several
 from plait.docker.containers.mount_watch import BindMount, MountWatch
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
@@ -30,7 +31,7 @@ MACHINE, HANDOVERS = "machine", "handover"
 class DataKeeper:
     """The data of the services in the replica. A service's key is APPLICATION-ID/SERVICE."""
 
-    def __init__(self, site: Site, queue: WorkQueue) -> None:
+    def __init__(self, site: Site, queue: WorkQueue, doubts: Doubts) -> None:
         self._site, self._queue, self._records = site, queue, site.own.records
         self.machine = Machine(site.config.host, self._records.notes(MACHINE, str).get("id", ""))
         self._stored: dict[str, ServiceData] = {}
@@ -47,7 +48,7 @@ class DataKeeper:
         self._one_off_at: dict[str, float] = {}
         """By key, the last start by `docker compose run`, which may write after a move has measured."""
         self.watch = MountWatch(self._bind_mounts, self._note_files)
-        self.on_change: Callable[[], None] = lambda: None
+        self._doubts = doubts
 
     def note_machine(self, id: str) -> None:
         self.machine = self.machine._replace(id=id)
@@ -73,7 +74,7 @@ class DataKeeper:
             self._site.others.withhold(self._hides)
         if (self._stored.keys(), self._known) != before:
             self.watch.wake()
-            self.on_change()
+            self._doubts.add(Several.JUDGED)
 
     def _read_service(self, key: str, handover: DataCopy | None) -> None:
         data = self._stored[key]

@@ -15,40 +15,26 @@ repeated for all of their inspections, so that the agent has time for the remova
 import asyncio
 from collections.abc import Collection
 from contextlib import aclosing, suppress
-from typing import Any
 
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.frontend import Site
 from plait.docker.containers import bridge_settings
-from plait.docker.containers.describing import Describer, lacks_default_route, member_of
-from plait.docker.containers.dns_servers import DnsServers
-from plait.docker.containers.expected_starts import ExpectedStarts
+from plait.docker.containers.describing import lacks_default_route, member_of
 from plait.docker.containers.failures import may_change_silently
-from plait.docker.containers.guests import Guest, Guests
-from plait.docker.containers.health import ApplicationHealth
-from plait.docker.containers.identities import Identities, Inspected
-from plait.docker.containers.leftovers import Leftovers
-from plait.docker.containers.listing import Listing
-from plait.docker.containers.placement import PlacementGuard
-from plait.docker.containers.refused import RefusedStarts
-from plait.docker.containers.roster import Roster, RosterEntry
-from plait.docker.containers.without_uplink import ContainersWithoutUplink
-from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
-from plait.docker.driver.networks import DockerNetworks
-from plait.docker.driver.published import PublishedPorts
-from plait.docker.driver.starting import StartingContainers
+from plait.docker.containers.guests import Guest
+from plait.docker.containers.identities import Inspected
+from plait.docker.containers.inventory import Several
+from plait.docker.containers.roster import RosterEntry
+from plait.docker.driver.endpoints import PREFIX
+from plait.docker.parts import DockerParts
 from plait.docker.swarm.catalog import SERVICE_ID
-from plait.docker.swarm.node import SwarmNode
-from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import problem_of
 from plait.frontends.engines.labels import is_ours
-from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
-from plait.model.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork, MovedProject
+from plait.model.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork
 from plait.model.entities import FixedAddress, Port
 from plait.model.faults import Fault
 from plait.model.services import Readiness
@@ -85,91 +71,49 @@ _CHANGES = (
 class ContainerFollower:
     """Inspects this host's containers, applies their names and labels, and reports their problems."""
 
-    def __init__(
-        self,
-        site: Site,
-        attachments: Attachments,
-        networks: DockerNetworks,
-        endpoints: DockerEndpoints,
-        swarm: SwarmNode,
-        starting: StartingContainers,
-        refused: RefusedStarts,
-        published: PublishedPorts,
-        roster: Roster,
-        identities: Identities,
-        without_uplink: ContainersWithoutUplink | None,
-    ) -> None:
-        self._site = site
-        self._attachments = attachments
-        self._networks = networks
-        self._swarm = swarm
-        self._engine = site.docker_engine()
-        self._refused = refused
-        self._published = published
-        self._starting = starting
-        self._roster = roster
-        self._identities = identities
-        self._endpoints = endpoints
-        self._reconciler = attachments.containers
-        self._queue = attachments.containers.queue
-        self.leftovers = Leftovers(site, attachments, networks, endpoints, starting, refused.doubt_conflicts)
-        self._describer = Describer(
-            site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs, without_uplink
-        )
-        self._without_uplink = without_uplink
-        self._dns_servers = DnsServers(site, networks, self._engine)
-        self._health = ApplicationHealth(site.own.records, site.engine.faults)
-        self._listing = Listing(site, networks)
-        self._expected = ExpectedStarts(site.own, networks, self._queue, roster.saved)
-        self.guard = PlacementGuard(site, self._engine, self._queue, endpoints, identities)
-        self.guard.on_change = self.guard.data.on_change = self._judge_again
-        self._running: dict[str, Container] = {}
-        """The last inspection of each running container or guest."""
-        self._started: set[str] = set()
-        """The containers that run, as the events say. Inspections follow later."""
+    def __init__(self, parts: DockerParts) -> None:
+        self._parts = parts
+        self._site = parts.site
+        self._engine = parts.engine
+        self._networks = parts.networks
+        self._inventory = parts.inventory
+        self._reconciler = parts.attachments.containers
+        self._queue = self._reconciler.queue
         self._joining: set[str] = set()
         """The containers that Docker has connected for a start that is not finished."""
-        self._titles: dict[str, str] = {}
-        """The names of all containers, also of those that Docker does not let the agent inspect."""
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
         self._postponed: set[str] = set()
         """The containers whose inspection waits until Docker takes connections again."""
         self._created: set[str] = set()
         """The new containers that are not inspected yet."""
-        self._guests = Guests(self._engine, self._reconciler.containers)
-        swarm.catalogs.watchers.append(self._inspect_tasks)
-        starting.existing = lambda: self._titles.values()
-        starting.running = lambda: set(map(self._titles.get, self._started))
-        starting.outsiders = self._outsiders
-        attachments.on_lost_link = self._note_lost_link
-        published.on_doubt = self._inspect_later
-        refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
-        site.engine.on_dirty(self._view_changed, endpoints=False)
+        parts.swarm.catalogs.watchers.append(self._inspect_tasks)
+        parts.attachments.lost_link_watchers.append(self._note_lost_link)
+        parts.site.engine.on_dirty(self._view_changed, endpoints=False)
 
     async def run(self) -> None:
         """Until cancelled."""
         self._note_missed_events()  # A relay's host may have rebooted since the last run.
-        await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._follow_doubts())
+            await self._site.engine.gate.opened()
             group.create_task(self._read_events())
             if self._site.has_agent:  # A controller can't read its hosts' files.
-                group.create_task(self.guard.data.watch.run())
+                group.create_task(self._parts.guard.data.watch.run())
 
-    async def note_move(self, request: dict[str, Any]) -> None:
-        """Answer the call of `plait docker move`. Raises NotNow."""
-        self.guard.put(read_call("moved", request, MovedProject))
-
-    def _outsiders(self, network: str) -> set[str]:
-        """Return the running containers that no inspection has shown in a network (Docker's id)."""
-        members = set()
-        for id, container in self._running.items():
-            if any(joined.network_id == network for joined in container.networks.values()):
-                members.add(id)
-        return self._started - members
+    async def _follow_doubts(self) -> None:
+        """For ever: inspect the containers that other parts ask for."""
+        while True:
+            for doubted in await self._parts.doubts.take():
+                if doubted is Several.STOPPED:
+                    self._queue.add("", self._inspect_stopped)
+                elif doubted is Several.JUDGED:
+                    self._judge_again()
+                else:
+                    self._inspect_later(doubted)
 
     def _judge_again(self) -> None:
-        for id in {*self._running, *self._health.ids}:
+        for id in {*self._inventory.running, *self._parts.health.ids}:
             self._inspect_later(id)
         self._queue.repeat_reported()
 
@@ -182,14 +126,14 @@ class ContainerFollower:
                         if event is not None:
                             await self._take(event)
                             continue
-                        self._starting.has_started = True
-                        self._swarm.note_docker(answers=True)
+                        self._inventory.has_started = True
+                        self._parts.swarm.note_docker(answers=True)
                         await self._inspect_all()
                         self._site.engine.faults.clear(_ENGINE)
                         retry.succeeded()
                 log.info("Docker has ended, waiting for it")
-                self._listing.note_silence()
-                self._health.note_silence()
+                self._parts.listing.note_silence()
+                self._parts.health.note_silence()
             except (*TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
                 if isinstance(error, StoreError):
@@ -199,26 +143,26 @@ class ContainerFollower:
                 else:
                     await self._report_silence(error)
             self._note_missed_events()
-            self._swarm.note_docker(answers=False)
+            self._parts.swarm.note_docker(answers=False)
             self._networks.settle()
 
     def _note_missed_events(self) -> None:
-        self._starting.has_started = False
+        self._inventory.has_started = False
         self._joining.clear()
-        self._expected.clear()
-        self.leftovers.abandon()
+        self._parts.expected.clear()
+        self._parts.leftovers.abandon()
         self._signals.clear()  # Their containers may start again.
 
     async def _take(self, event: DockerEvent) -> None:
         if event.scope == "swarm" or event.kind == "plugin":
-            self._swarm.survey_soon()
+            self._parts.swarm.survey_soon()
         if event.action == "create" and ComposeOrigin.of(event.actor.attributes).project:
-            self._health.note_attempt(event.actor.id)
+            self._parts.health.note_attempt(event.actor.id)
         if (event.kind, event.action) == ("container", "create"):
             self._created.add(event.actor.id)
-            self._titles[event.actor.id] = event.actor.attributes.get("name", "")
+            self._inventory.titles[event.actor.id] = event.actor.attributes.get("name", "")
             if self._site.has_agent:  # A controller can't read Docker's files.
-                self._expected.add(event.actor.id)
+                self._parts.expected.add(event.actor.id)
             asyncio.get_running_loop().call_later(CREATED_FOR_S, self._list_later, event.actor.id)
         if (changed := _changed_container(event)) is not None:
             self._on_event(changed, event)
@@ -230,42 +174,42 @@ class ContainerFollower:
     async def _on_new_network(self, event: DockerEvent) -> None:
         self._networks.know(await self._engine.networks())
         self._queue.add("", self._report_settings)
-        self._listing.judge_again()
+        self._parts.listing.judge_again()
         if event.actor.attributes.get("type") == BRIDGE:
-            for id in self._health.idle:  # The adoption of its network may be undone.
+            for id in self._parts.health.idle:  # The adoption of its network may be undone.
                 self._inspect_later(id)
 
     async def _report_silence(self, error: Exception) -> None:
         """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
         faults = self._site.engine.faults
-        self._listing.note_silence()
-        self._health.note_silence()
+        self._parts.listing.note_silence()
+        self._parts.health.note_silence()
         with suppress(OSError):
-            if self._health.needs_docker or await self._attachments.keys(PREFIX):
+            if self._parts.health.needs_docker or await self._parts.attachments.keys(PREFIX):
                 faults.set(_ENGINE, fault_kinds.DOCKER_SILENT(error=error))
             else:
                 faults.clear(_ENGINE)
 
     def _on_event(self, id: str, event: DockerEvent) -> None:
         if event.action in ("start", "destroy"):
-            self._expected.discard(id)
-        if event.kind == "network" and id not in self._started:
+            self._parts.expected.discard(id)
+        if event.kind == "network" and id not in self._inventory.started:
             # The event of its start follows, or that of its end has come. A start that fails has neither.
             if event.action == "connect":
                 self._joining.add(id)
                 return
             # A current Docker connects a container only after it has found its mounts and its command.
-            if id not in self._joining and id not in self._health.idle:
+            if id not in self._joining and id not in self._parts.health.idle:
                 return
-            self._health.note_attempt(id)
+            self._parts.health.note_attempt(id)
         self._joining.discard(id)
         if event.kind == "container" and "name" in event.actor.attributes:
-            self._titles[id] = event.actor.attributes["name"]
-        self._health.note_event(id, event)
+            self._inventory.titles[id] = event.actor.attributes["name"]
+        self._parts.health.note_event(id, event)
         if event.action == "destroy":
-            self._roster.put(id, None)  # At once, because its successor may need its address.
+            self._parts.roster.put(id, None)  # At once, because its successor may need its address.
         if event.action in ("start", "die", "destroy"):
-            (self._started.add if event.action == "start" else self._started.discard)(id)
+            (self._inventory.started.add if event.action == "start" else self._inventory.started.discard)(id)
             self._signals.pop(id, None)
         elif event.signal is not None:
             self._signals.setdefault(id, set()).add(event.signal)
@@ -274,9 +218,10 @@ class ContainerFollower:
 
     def _drain(self, id: str) -> None:
         """Drain a container that has received its stop signal, because its inspection may take too long."""
-        guest = self._guests.by_id.get(id)
+        guest = self._parts.guests.by_id.get(id)
         record = self._reconciler.record(guest.owner if guest else id)
-        if record and id in self._running and self._readiness(self._running[id]) is Readiness.STOPPING:
+        container = self._inventory.running.get(id)
+        if record and container and self._readiness(container) is Readiness.STOPPING:
             members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
             self._reconciler.put_later(replace(record, members=tuple(members)))
 
@@ -290,22 +235,22 @@ class ContainerFollower:
         """Inspect the containers that have lost a port, or for which a changed router may be a problem."""
         gone = {key.id for key in dirty if key.kind == "port" and not self._site.own.records.port(key.id)}
         for record in self._reconciler.at_ports(gone):
-            if record.id in self._running:
+            if record.id in self._inventory.running:
                 self._inspect_later(record.id)
         if any(key.kind == "router" for key in dirty):
-            for id, container in self._running.items():
+            for id, container in self._inventory.running.items():
                 if self._reconciler.record(id) and lacks_default_route(container):
                     self._inspect_later(id)
 
     def _note_lost_link(self, port: Port) -> None:
         """Inspect the container of a deleted link, which may still run."""
         for record in self._reconciler.at_ports([port.id]):
-            if record.id in self._running:
+            if record.id in self._inventory.running:
                 self._site.own.note_loss(port, "its link was deleted")
                 self._inspect_later(record.id)
 
     def _inspect_tasks(self, services: Collection[str]) -> None:
-        for id, task in self._running.items():
+        for id, task in self._inventory.running.items():
             if task.labels.get(SERVICE_ID) in services:
                 self._inspect_later(id)
 
@@ -320,48 +265,52 @@ class ContainerFollower:
     # -- several containers
 
     async def _inspect_all(self) -> None:
-        search = await self.leftovers.existing()
+        search = await self._parts.leftovers.existing()
         self._networks.know(await self._engine.networks())
-        self.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
+        self._parts.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
         listed = await self._engine.containers()
-        self._identities.keep(listed)
-        self._listing.note_list({container.id for container in listed})
-        self._titles = {container.id: container.name for container in listed}
-        self._started = {container.id for container in listed if container.state in ("running", "paused")}
+        self._parts.identities.keep(listed)
+        self._parts.listing.note_list({container.id for container in listed})
+        self._inventory.titles = {container.id: container.name for container in listed}
+        self._inventory.started = {
+            container.id for container in listed if container.state in ("running", "paused")
+        }
         of_compose = (container.id for container in listed if ComposeOrigin.of(container.labels).project)
         # Docker creates its default bridge anew at each start, unless `live-restore` has kept containers.
-        self._health.note_run(self._networks.names.get(BRIDGE, ""))
-        self._health.note_list(of_compose, self.guard.data.machine.id)
-        self._dns_servers.keep(self._started)
-        self.leftovers.begin(search, self._titles)
-        self._roster.expect(container.id for container in listed if any(map(is_ours, container.labels or ())))
+        self._parts.health.note_run(self._networks.names.get(BRIDGE, ""))
+        self._parts.health.note_list(of_compose, self._parts.guard.data.machine.id)
+        self._parts.dns_servers.keep(self._inventory.started)
+        self._parts.leftovers.begin(search, self._inventory.titles)
+        self._parts.roster.expect(
+            container.id for container in listed if any(map(is_ours, container.labels or ()))
+        )
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in {
-            *self._titles,
+            *self._inventory.titles,
             *recorded,
-            *self._running,
-            *self._guests.by_id,
-            *self._health.ids,
-            *self._refused.losses,
-            *self._roster.entries,
+            *self._inventory.running,
+            *self._parts.guests.by_id,
+            *self._parts.health.ids,
+            *self._parts.refused.losses,
+            *self._parts.roster.entries,
             *self._networks.inspections.by_id,
         }:
             self._inspect_later(id)
-        if self._without_uplink is not None:
-            self._queue.add("", self._without_uplink.list_remaining)
+        if self._parts.without_uplink is not None:
+            self._queue.add("", self._parts.without_uplink.list_remaining)
         self._queue.add("", self._keep_in)
         self._queue.add("", self._note_root)
         self._queue.add("", self._report_settings)
 
     async def _report_settings(self, _: str) -> bool:
-        if self._starting.has_started:
+        if self._inventory.has_started:
             await self._site.own.loaded()
             bridge_settings.report(self._site, await self._engine.networks())
         return True
 
     async def _note_root(self, _: str) -> bool:
-        if self._starting.has_started:
-            self._roster.note_root(await self._engine.root())
+        if self._inventory.has_started:
+            self._parts.roster.note_root(await self._engine.root())
         return True
 
     async def _inspect_stopped(self, _: str) -> bool:
@@ -372,12 +321,12 @@ class ContainerFollower:
 
     async def _await_listener(self, _: str) -> bool:
         """Repeat the postponed inspections when Docker answers. If it ends, `_inspect_all` will do that."""
-        if self._starting.has_started:
+        if self._inventory.has_started:
             await self._engine.networks()
         self._queue.report("", self._await_listener, ())
         postponed, self._postponed = self._postponed, set()
         for id in postponed:
-            if self._starting.has_started:
+            if self._inventory.has_started:
                 self._inspect_later(id)
             else:
                 self._queue.report(id, self._inspect, ())
@@ -410,33 +359,33 @@ class ContainerFollower:
         if self._postponed:
             self._postponed.add(id)
             return True
-        search, began_at = self.leftovers.search, asyncio.get_running_loop().time()
+        search, began_at = self._parts.leftovers.search, asyncio.get_running_loop().time()
         has_answered = False
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 shown = await self._engine.container(id)
                 inspected = (
-                    None if shown is None else await self._identities.inspected(shown, self._is_spared)
+                    None if shown is None else await self._parts.identities.inspected(shown, self._is_spared)
                 )
             has_answered, container = True, None if inspected is None else inspected.container
             self._list(id, inspected)
-            self._health.note(id, container, await self._project_of(container))
+            self._parts.health.note(id, container, await self._project_of(container))
             self._networks.inspections.put(id, shown)
-            await self.leftovers.note(id, container, search)
-            problems = await self.guard.follow(id, container)
+            await self._parts.leftovers.note(id, container, search)
+            problems = await self._parts.guard.follow(id, container)
             if inspected is None:
-                self._identities.forget(id)
+                self._parts.identities.forget(id)
             elif inspected.service is not None:
-                await self.guard.follow_hook(inspected.container, inspected.service)
-            if refusal := self._refused.follow(id, container):
+                await self._parts.guard.follow_hook(inspected.container, inspected.service)
+            if refusal := self._parts.refused.follow(id, container):
                 problems += refusal
                 # Without a replica, the rest fails until the store is back.
                 self._queue.report(id, self._inspect, problems)
             further = await self._apply(id, inspected, began_at)
-            if id not in self.guard.cut_off:  # They would advise a restart.
+            if id not in self._parts.guard.cut_off:  # They would advise a restart.
                 problems += further
         except TROUBLE as error:
-            if self._starting.has_started:
+            if self._inventory.has_started:
                 reason = " ".join(str(error).split())
                 if has_answered or not isinstance(error, FileNotFoundError | ConnectionRefusedError):
                     self._queue.report(id, self._inspect, [self._failure(id, reason)])
@@ -449,14 +398,16 @@ class ContainerFollower:
             container, problems = None, []
         self._queue.report(id, self._inspect, problems)
         if container is None:
-            self._titles.pop(id, None)
+            self._inventory.titles.pop(id, None)
         return container is None or not may_change_silently(container)
 
     async def _list_created(self, id: str) -> bool:
         """List a container that has not started. Its names and labels have no effect yet."""
-        if id in self._created and self._starting.has_started:
+        if id in self._created and self._inventory.has_started:
             shown = await self._engine.container(id)
-            inspected = None if shown is None else await self._identities.inspected(shown, self._is_spared)
+            inspected = (
+                None if shown is None else await self._parts.identities.inspected(shown, self._is_spared)
+            )
             if id in self._created:  # Otherwise a later inspection may be finished.
                 self._list(id, inspected)
         self._created.discard(id)
@@ -464,16 +415,16 @@ class ContainerFollower:
 
     def _list(self, id: str, inspected: Inspected | None) -> None:
         if inspected is None:
-            self._listing.note(id, None)
+            self._parts.listing.note(id, None)
         else:
-            self._listing.note(id, inspected.container, inspected.image_content)
+            self._parts.listing.note(id, inspected.container, inspected.image_content)
 
     async def _is_spared(self, container: Container) -> bool:
         """Raises StoreError, and as `DockerEngine`."""
-        if (owner := await self._guests.owner_of(container)) is None or not owner.joined:
+        if (owner := await self._parts.guests.owner_of(container)) is None or not owner.joined:
             return False
         self._reconciler.spared.settle()
-        ports = [await self._endpoints.port(joined.endpoint_id) for joined in owner.joined]
+        ports = [await self._parts.endpoints.port(joined.endpoint_id) for joined in owner.joined]
         since = max(container.created_at_s, container.state.started_at_s) if container.owner else 0
         return self._reconciler.spared.has((port.id for port in ports if port), guest_since=since)
 
@@ -482,7 +433,7 @@ class ContainerFollower:
         if (
             container is None
             or not container.origin.project
-            or not (owner := await self._guests.owner_of(container))
+            or not (owner := await self._parts.guests.owner_of(container))
         ):
             return ""
         records = self._site.own.records
@@ -493,7 +444,7 @@ class ContainerFollower:
         return ""
 
     def _failure(self, id: str, reason: str) -> str:
-        name = repr(self._titles[id]) if id in self._titles else id[:12]
+        name = repr(self._inventory.titles[id]) if id in self._inventory.titles else id[:12]
         return (
             f"container {name} can't be inspected, so its names and labels are not applied ({reason}): "
             f"check that 'docker inspect {id[:12]}' works"
@@ -501,16 +452,17 @@ class ContainerFollower:
 
     async def _apply(self, id: str, inspected: Inspected | None, inspected_at: float) -> list[Fault | str]:
         """Put an inspection in force, and return its problems. Raises StoreError, and as `DockerEngine`."""
-        before, container = self._running.pop(id, None), None if inspected is None else inspected.container
+        before = self._inventory.running.pop(id, None)
+        container = None if inspected is None else inspected.container
         if container is not None and container.state.running:
-            self._running[id] = container
-        await self._dns_servers.note(id, container)
-        is_admin = container is not None and container.owner and container.has_net_admin
-        if container is not None and is_admin and (administered := await self._guests.owner_of(container)):
-            self._dns_servers.note_admin_of(administered.id)
-        for owner in await self._guests.note(id, inspected, self._readiness):
+            self._inventory.running[id] = container
+        await self._parts.dns_servers.note(id, container)
+        admin = container if container and container.owner and container.has_net_admin else None
+        if admin and (administered := await self._parts.guests.owner_of(admin)):
+            self._parts.dns_servers.note_admin_of(administered.id)
+        for owner in await self._parts.guests.note(id, inspected, self._readiness):
             self._inspect_later(owner)
-        self._roster.put(id, None if inspected is None else await self._roster_entry(inspected))
+        self._parts.roster.put(id, None if inspected is None else await self._roster_entry(inspected))
         if (
             inspected is None
             or container is None
@@ -518,10 +470,10 @@ class ContainerFollower:
             or not container.state.running
         ):
             self._reconciler.forget(id)
-            if self._without_uplink is not None:
-                self._without_uplink.forget(id)
+            if self._parts.without_uplink is not None:
+                self._parts.without_uplink.forget(id)
             return []
-        of_service = await self._swarm.catalogs.labels_of(container.labels)
+        of_service = await self._parts.swarm.catalogs.labels_of(container.labels)
         if of_service is None and not any(
             [await self._networks.find(at.network_id) for at in container.joined]
         ):
@@ -533,14 +485,14 @@ class ContainerFollower:
             reason = "no manager of its swarm could read its service's labels and store them yet"
             return [f"container {container.name!r} waits: {reason}"]
         member = member_of(container, inspected.identity, of_service, self._readiness(container))
-        sharing = [Guest(id, member, (*container.labels, *of_service)), *self._guests.of_owner(id)]
-        record, described = await self._describer.describe(
-            container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
+        sharing = [Guest(id, member, (*container.labels, *of_service)), *self._parts.guests.of_owner(id)]
+        record, described = await self._parts.describer.describe(
+            container, [guest.member for guest in sharing], self._parts.refused.losses.get(id, ())
         )
         networks = (endpoint.network for endpoint in record.endpoints)
-        record = replace(record, other_names=self._dns_servers.other_names(container, networks))
-        self._listing.note_ports(id, (endpoint.port for endpoint in record.endpoints))
-        described += await self._published.follow(
+        record = replace(record, other_names=self._parts.dns_servers.other_names(container, networks))
+        self._parts.listing.note_ports(id, (endpoint.port for endpoint in record.endpoints))
+        described += await self._parts.published.follow(
             container, record, self._reconciler.record(id), inspected_at
         )
         if not record.endpoints:
@@ -549,8 +501,8 @@ class ContainerFollower:
             await self._reconciler.put(record)
         ports = filter(None, (self._site.own.records.port(endpoint.port) for endpoint in record.endpoints))
         with suppress(NotFound):
-            await self._dns_servers.follow(container, list(ports))
-        if described or not await self._describer.is_outside(container):
+            await self._parts.dns_servers.follow(container, list(ports))
+        if described or not await self._parts.describer.is_outside(container):
             return [text if isinstance(text, Fault) else problem_of(member, text) for text in described]
         return [
             problem_of(guest.member, f"is in no network of Plait's, so label {ours[0]} has no effect")
@@ -560,22 +512,23 @@ class ContainerFollower:
 
     async def _roster_entry(self, inspected: Inspected) -> RosterEntry | None:
         container, identity = inspected.container, inspected.identity
-        guest, before = self._guests.by_id.get(container.id), self._roster.entries.get(container.id)
-        owner = self._roster.entries.get(guest.owner) if guest else None
+        guest = self._parts.guests.by_id.get(container.id)
+        before = self._parts.roster.entries.get(container.id)
+        owner = self._parts.roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
         projects = dict(owner.projects if owner else {})
         for name, joined in container.networks.items():
             if docker := await self._networks.find(
                 self._networks.names.get(name) or joined.network_id or name
             ):
-                port = await self._endpoints.port(joined.endpoint_id) if joined.endpoint_id else None
+                port = await self._parts.endpoints.port(joined.endpoint_id) if joined.endpoint_id else None
                 last = before.addresses.get(docker.network, ()) if before else ()
                 addresses[docker.network] = port.addresses if port else last
                 projects[docker.network] = docker.project
         is_task = SERVICE_ID in container.labels
         if not addresses or (is_task and not container.state.running):
             return before if addresses else None  # A removed service's labels are gone before its tasks.
-        if (of_service := await self._swarm.catalogs.labels_of(container.labels)) is None:
+        if (of_service := await self._parts.swarm.catalogs.labels_of(container.labels)) is None:
             return before
         member = replace(member_of(container, identity, of_service, Readiness.READY), readiness=None)
         ipams = filter(None, (joined.ipam for joined in container.networks.values()))

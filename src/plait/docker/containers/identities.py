@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.agent.options.services import ImageLabels
 from plait.docker.containers.images import ImageFacts, Images
+from plait.docker.containers.inventory import Inventory
 from plait.frontends.engines.identity import Identity, Labels, Shown, identify
 from plait.model.docker import MOVED_NOTES, MovedProject
 from plait.net.docker.containers import Container, ListedContainer
@@ -55,12 +56,16 @@ class _Borrowed(NamedTuple):
 
 
 class Identities:
-    """`saved` returns a container from Docker's files, or None. `has_started`: Docker sends events."""
+    """`saved` returns a container from Docker's files, or None."""
 
     def __init__(
-        self, site: Site, engine: DockerEngine, saved: Callable[[str], ListedContainer | None]
+        self,
+        site: Site,
+        engine: DockerEngine,
+        inventory: Inventory,
+        saved: Callable[[str], ListedContainer | None],
     ) -> None:
-        self.has_started: Callable[[], bool] = lambda: False
+        self._inventory = inventory
         self._records = site.own.records
         self._policy = site.config.image_labels
         self._engine = engine
@@ -72,7 +77,7 @@ class Identities:
 
     def list_timeout_s(self) -> float:
         """A dockerd that boots lists nothing until its containers have started, each after this wait."""
-        return _BUSY_WITHIN_S if self.has_started() else _BOOTING_WITHIN_S
+        return _BUSY_WITHIN_S if self._inventory.has_started else _BOOTING_WITHIN_S
 
     def keep(self, containers: Collection[ListedContainer]) -> None:
         """Forget all but these containers and their images."""
@@ -161,7 +166,7 @@ class Identities:
         """Also return whether its image is read."""
         image = None
         with suppress(TimeoutError):
-            async with asyncio.timeout(None if self.has_started() else _BOOTING_WITHIN_S):
+            async with asyncio.timeout(None if self._inventory.has_started else _BOOTING_WITHIN_S):
                 image = await self._images.of_listed(container)
         facts = image or ImageFacts(None, is_gone=True)
         name = self._image_names.get(container.id, container.image)

@@ -12,7 +12,7 @@ its names, backends, published ports and connections. It is stopped only if it c
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.containers.data import DataKeeper
 from plait.docker.containers.identities import Identities
+from plait.docker.containers.inventory import Doubts, Several
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
@@ -52,7 +53,7 @@ class _Refusal(NamedTuple):
 
 
 class PlacementGuard:
-    """Judges this host's containers. `on_change` is called when a verdict may have changed."""
+    """Judges this host's containers."""
 
     def __init__(
         self,
@@ -61,8 +62,9 @@ class PlacementGuard:
         queue: WorkQueue,
         endpoints: DockerEndpoints,
         identities: Identities,
+        doubts: Doubts,
     ) -> None:
-        self.on_change: Callable[[], None] = lambda: None
+        self._doubts = doubts
         self._site, self._engine, self._queue = site, engine, queue
         self._host, self._records = site.config.host, site.own.records
         self._moved = self._read_moved()
@@ -77,7 +79,7 @@ class PlacementGuard:
         self._endpoints, self._identities = endpoints, identities
         self.cut_off: set[str] = set()
         """The ids of the running containers of rule 5."""
-        self.data = DataKeeper(site, queue)
+        self.data = DataKeeper(site, queue, doubts)
         self._read_records()
         self._records.watchers.append(self._records_changed)
         for moved in self._moved.values():
@@ -89,7 +91,7 @@ class PlacementGuard:
         self._moved = self._read_moved()
         self._queue.add(moved.project, self._take_over)
         self._read_records()
-        self.on_change()
+        self._doubts.add(Several.JUDGED)
 
     def _read_moved(self) -> dict[str, MovedProject]:
         noted = self._records.notes(MOVED_NOTES, MovedProject)
@@ -294,7 +296,7 @@ class PlacementGuard:
                 self._refusals[key] = _Refusal(", ".join(service.hosts), since)
         self.data.read_records()
         if self._refusals != before:
-            self.on_change()
+            self._doubts.add(Several.JUDGED)
 
     async def _take_over(self, name: str) -> bool:
         """Store this host's part of a moved project that has no application."""

@@ -13,7 +13,7 @@ Rule 5: a problem quotes only the plugin's words, because Docker's may have a pa
 """
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
 
 import msgspec
@@ -21,6 +21,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.inventory import Doubts, Several
 from plait.docker.driver.protocol import MARK, PROMISE, SOCKET
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import IntentError, Taken
@@ -52,15 +53,15 @@ class _Refusal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RefusedStarts:
-    """The last refusals, which are on the host's disk. `on_news` is called when Docker may have a new one."""
+    """The last refusals, which are on the host's disk."""
 
-    def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue) -> None:
-        self.on_news: Callable[[], None] = lambda: None
+    def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue, doubts: Doubts) -> None:
         self.losses = site.own.records.notes(_LOSSES, frozenset[str])
         """The names of the networks that containers have lost, by the containers' ids."""
         self._site = site
         self._engine = engine
         self._queue = queue
+        self._doubts = doubts
         self._refusals = site.own.records.notes(_REFUSALS, list[_Refusal]).get("last", [])
 
     def note(self, error: Exception, *, network: str, may_have_leftovers: bool) -> str:
@@ -102,7 +103,7 @@ class RefusedStarts:
     def _save(self, refusals: list[_Refusal]) -> None:
         self._refusals = refusals[-_REMEMBERED:]
         self._site.own.records.note(_REFUSALS, "last", self._refusals)
-        self.on_news()
+        self._doubts.add(Several.STOPPED)
 
     def _refusal_of(self, container: Container | None) -> _Refusal | None:
         error = "" if container is None or container.state.running else container.state.error

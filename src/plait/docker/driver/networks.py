@@ -140,8 +140,8 @@ class DockerNetworks:
         """The ids of a swarm's networks, which stay while Docker has no task in them."""
         self._creating_for_swarm, self._creating_new = asyncio.Lock(), asyncio.Lock()
         self.inspections = Inspections()
-        self.after_removal: Callable[[str, DockerNetwork | None], Awaitable[None]] | None = None
-        """Gets a removed network's id and record, while Docker waits."""
+        self.removal_watchers: list[Callable[[str, DockerNetwork | None], Awaitable[None]]] = []
+        """Each gets a removed network's id and record, while Docker waits."""
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -380,8 +380,8 @@ class DockerNetworks:
         """
         if (docker := await self.find(id)) is not None and id not in self.held:
             await self.forget(id)
-        if self.after_removal is not None:
-            await self.after_removal(id, docker)
+        for watcher in self.removal_watchers:
+            await watcher(id, docker)
 
     async def forget(self, id: str) -> None:
         """Remove a Docker network's record, which frees the ids of its pools."""

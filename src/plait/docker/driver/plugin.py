@@ -20,15 +20,9 @@ from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.options.services import ImageLabels
 from plait.agent.part import Part
-from plait.docker.adoption.keeper import AdoptedNetworks
-from plait.docker.containers.ending import EndedApplications
 from plait.docker.containers.follower import ContainerFollower
-from plait.docker.containers.identities import Identities, Starting
-from plait.docker.containers.refused import RefusedStarts
-from plait.docker.containers.roster import Roster
-from plait.docker.containers.without_uplink import ContainersWithoutUplink
-from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
+from plait.docker.containers.identities import Starting
+from plait.docker.driver.networks import OF_SWARM, OF_TASKS, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
     ENDPOINT_INFO,
     FIXED,
@@ -51,24 +45,22 @@ from plait.docker.driver.protocol import (
     interface_prefix,
     refusal,
 )
-from plait.docker.driver.published import PublishedPorts, refuse_taken
-from plait.docker.driver.starting import (
-    StartingContainers,
-    other_networks,
-)
-from plait.docker.swarm.node import SwarmNode
+from plait.docker.driver.published import refuse_taken
+from plait.docker.driver.starting import other_networks
+from plait.docker.parts import DockerParts
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import FirstFilter, common_filter, identified_member
 from plait.frontends.engines.identity import certain
 from plait.frontends.engines.identity import refusal as image_refusal
+from plait.frontends.plugging import read_call
 from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
 from plait.intent.closing import closed_group
 from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.docker import DockerNetwork, MovedProject
 from plait.model.entities import Network, Subnet
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
@@ -106,39 +98,12 @@ class DockerPlugin(Part):
     """Docker's driver for networks and their addresses."""
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
+        self.parts = parts = DockerParts(site, attachments)
         self._site = site
-        self._engine = site.docker_engine()
         self._reconciler = attachments.containers
-        self.networks = DockerNetworks(site)
-        self._roster = Roster(site, self._reconciler)
-        files = (self._roster.owner_of, self._roster.saved) if site.has_agent else ()  # A relay reads them.
-        self._starting = StartingContainers(self._engine, *files)
-        self._starting.former_names = self._roster.former_names
-        self._identities = Identities(site, self._engine, self._roster.saved)
-        self._identities.has_started = lambda: self._starting.has_started
-        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
-        self.without_uplink = site.relay and ContainersWithoutUplink(site, site.relay, self.networks)
-        self._published = PublishedPorts(site, attachments, self.networks, self.endpoints, self._starting)
-        self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
-        self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
-        self._containers = ContainerFollower(
-            site,
-            attachments,
-            self.networks,
-            self.endpoints,
-            self.swarm,
-            self._starting,
-            self._refused,
-            self._published,
-            self._roster,
-            self._identities,
-            self.without_uplink,
-        )
-        if site.has_agent:
-            self.subparts = [adopted := AdoptedNetworks(site, self.networks), self.swarm]
-            guard = self._containers.guard
-            delete = adopted.handlers()["delete-adopted"]
-            EndedApplications(site, self.networks, guard, self._reconciler.queue, delete)
+        self._follower = ContainerFollower(parts)
+        if parts.adopted is not None:
+            self.subparts = parts.adopted, parts.swarm
         site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
@@ -161,11 +126,15 @@ class DockerPlugin(Part):
         }
 
     def handlers(self) -> Mapping[str, Handler]:
-        return {"moved": self._containers.note_move}
+        return {"moved": self._note_move}
+
+    async def _note_move(self, request: dict[str, Any]) -> None:
+        """Answer the call of `plait docker move`. Raises NotNow."""
+        self.parts.guard.put(read_call("moved", request, MovedProject))
 
     async def run(self) -> None:
         """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
-        await self.endpoints.remember()
+        await self.parts.endpoints.remember()
         socket = Path(self._site.config.docker_plugins) / SOCKET
         async with (
             serving(socket, self.answer),
@@ -176,12 +145,12 @@ class DockerPlugin(Part):
     async def follow(self) -> None:
         """Follow containers, until cancelled."""
         self._reconciler.queue.add("", self._provide_closed_groups)
-        await self._containers.run()
+        await self._follower.run()
 
     async def _provide_closed_groups(self, _: str) -> bool:
         """Create the group that closes ports in each project with groups, before the store may be lost."""
         with suppress(IntentError):
-            for docker in await self.networks.all():
+            for docker in await self.parts.networks.all():
                 if self._reconciler.facts(docker.project, docker.network).groups:
                     await self._site.transact(docker.project, closed_group)
             return True
@@ -219,75 +188,77 @@ class DockerPlugin(Part):
             failure = RuntimeError("this failed inside Plait's agent: its log has the reason")
             reply = refusal(path, self._refuse(path, request, failure))
         if _is_of_leader(path, request):
-            self.swarm.allocator.requests += 1
-            self.swarm.survey_soon()
+            self.parts.swarm.allocator.requests += 1
+            self.parts.swarm.survey_soon()
         log.debug("Docker's request answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
         return encoded(reply)
 
     def _refuse(self, path: str, request: EndpointRequest | None, error: Exception) -> str:
         """Return the reason of a refusal, and note it if it ends a container's start."""
         if _is_of_leader(path, request):
-            self.swarm.allocator.note_refusal(str(error))
+            self.parts.swarm.allocator.note_refusal(str(error))
             return str(error)
         if path not in OF_STARTS:
             return str(error)
-        network = self.networks.name_of(request.network_id) if request and path in LATE else ""
-        has_leftovers = self.endpoints.may_have_leftovers
-        return self._refused.note(error, network=network, may_have_leftovers=has_leftovers)
+        network = self.parts.networks.name_of(request.network_id) if request and path in LATE else ""
+        has_leftovers = self.parts.endpoints.may_have_leftovers
+        return self.parts.refused.note(error, network=network, may_have_leftovers=has_leftovers)
 
     # -- networks
 
     async def _allocate_network(self, request: NetworkRequest) -> Reply:
         """Return the network's options: Docker passes them to every host."""
-        return {"Options": await self.swarm.allocator.network(request)}
+        return {"Options": await self.parts.swarm.allocator.network(request)}
 
     async def _create_network(self, request: NetworkRequest) -> Reply:
         if options.RESERVATION in request.driver_options:
             return NOTHING  # It only holds pools in Docker's own allocator.
-        await self.networks.create(request)
+        await self.parts.networks.create(request)
         try:
-            await self.endpoints.check_mtu(request.network_id)
+            await self.parts.endpoints.check_mtu(request.network_id)
         except IntentError:
-            await self.networks.remove(request.network_id)
+            await self.parts.networks.remove(request.network_id)
             raise
         return NOTHING
 
     async def _delete_network(self, request: NetworkCall) -> Reply:
-        await self.endpoints.abandon_all(request.network_id)
-        await self.networks.remove(request.network_id)
+        await self.parts.endpoints.abandon_all(request.network_id)
+        await self.parts.networks.remove(request.network_id)
         return NOTHING
 
     # -- addresses
 
     async def _request_pool(self, request: PoolRequest) -> Reply:
         options.refuse_for_pool(request.options or {})
-        giving = self.swarm.allocator if request.address_space == SWARM_SPACE else self.networks
+        giving = self.parts.swarm.allocator if request.address_space == SWARM_SPACE else self.parts.networks
         return _pool_reply(await giving.pool(request))
 
     async def _request_swarm_pool(self, request: PoolRequest) -> Reply:
         if request.address_space == SWARM_SPACE:
             return await self._request_pool(request)
-        return _pool_reply(await self.networks.pool_for_tasks(request))
+        return _pool_reply(await self.parts.networks.pool_for_tasks(request))
 
     async def _release_pool(self, request: PoolCall) -> Reply:
         if not request.pool_id.startswith((OF_SWARM, OF_TASKS)):
-            self.networks.release_pool(request.pool_id)
+            self.parts.networks.release_pool(request.pool_id)
         return NOTHING
 
     async def _request_address(self, request: AddressRequest) -> Reply:
         if request.pool_id.startswith(OF_SWARM):
             if not request.address and not request.is_for_gateway:
-                await self.swarm.store_labels()
-            return {"Address": await self.swarm.allocator.address(request)}
+                await self.parts.swarm.store_labels()
+            return {"Address": await self.parts.swarm.allocator.address(request)}
         is_assigned = request.pool_id.startswith(OF_TASKS) and request.address
         if request.mac is not None and not is_assigned:
             if request.container:
                 await self._check_placement(request.pool_id, request.container)
-            if self.endpoints.may_have_leftovers:
-                docker, _ = await self.networks.with_pool(request.pool_id)
-                await self._containers.leftovers.remove_dead(docker, request.mac)
-            address = request.address or self.networks.expected.take(request.pool_id)
-            reserved = await self.endpoints.reserve(request.pool_id, address, request.mac, request.container)
+            if self.parts.endpoints.may_have_leftovers:
+                docker, _ = await self.parts.networks.with_pool(request.pool_id)
+                await self.parts.leftovers.remove_dead(docker, request.mac)
+            address = request.address or self.parts.networks.expected.take(request.pool_id)
+            reserved = await self.parts.endpoints.reserve(
+                request.pool_id, address, request.mac, request.container
+            )
             return {"Address": reserved}
         # The address of a gateway or a task needs no reservation: the next call names it again.
         prefix = checks.prefix(prefix_of(request.pool_id))
@@ -296,21 +267,21 @@ class DockerPlugin(Part):
 
     async def _check_placement(self, pool_id: str, name: str) -> None:
         """Refuse a container early: after a refusal at `Join`, Docker 29 starts it without this network."""
-        docker, _ = await self.networks.with_pool(pool_id)
-        known = [entry for entry in self._roster.entries.values() if entry.member.name == name]
-        if self._starting.has_started:
+        docker, _ = await self.parts.networks.with_pool(pool_id)
+        known = [entry for entry in self.parts.roster.entries.values() if entry.member.name == name]
+        if self.parts.inventory.has_started:
             if any(certain(entry.member.settings.of_image) for entry in known):
                 await self._check_image_again(name)
         else:
             for returning in known:
                 self._check_image(returning.member.settings.of_image)
-                self._containers.guard.check_return(docker, returning.workload or "")
-        await self._containers.guard.check_start(docker, name=name)
+                self.parts.guard.check_return(docker, returning.workload or "")
+        await self.parts.guard.check_start(docker, name=name)
 
     async def _check_image_again(self, name: str) -> None:
         """Since the last inspection, a move may have read the labels, or another container has the name."""
         if self._site.config.image_labels is ImageLabels.REFUSE:
-            identity = await self._identities.named(name)
+            identity = await self.parts.identities.named(name)
             self._check_image(identity.of_image if identity else ())
 
     def _check_image(self, of_image: Collection[labels.ImageLabel]) -> None:
@@ -321,9 +292,9 @@ class DockerPlugin(Part):
 
     async def _release_address(self, request: PoolCall) -> Reply:
         if request.pool_id.startswith(OF_SWARM):
-            self.swarm.allocator.release(request.pool_id, request.address)
+            self.parts.swarm.allocator.release(request.pool_id, request.address)
         else:
-            await self.endpoints.release(request.pool_id, request.address)
+            await self.parts.endpoints.release(request.pool_id, request.address)
         return NOTHING
 
     # -- endpoints
@@ -334,24 +305,26 @@ class DockerPlugin(Part):
         groups = labels.read_groups(request.asked)
         if unfit := set(request.asked) - set(labels.GROUPS):
             raise Invalid(f"option {min(unfit)!r} is a label", f"use '--label {min(unfit)}=...'")
-        docker = await self.networks.get(request.network_id)
-        await self._containers.leftovers.remove_dead(docker, wanted.mac_address, request.endpoint_id)
+        docker = await self.parts.networks.get(request.network_id)
+        await self.parts.leftovers.remove_dead(docker, wanted.mac_address, request.endpoint_id)
         # Docker 29 removes the network from a container that is refused in a later call.
         await refuse_taken(self._site, docker, request.published)
-        chosen = await self.endpoints.create(
+        chosen = await self.parts.endpoints.create(
             request.network_id, request.endpoint_id, wanted, groups, request.interface_name
         )
         return {"Interface": {name: value for name, value in msgspec.to_builtins(chosen).items() if value}}
 
     async def _delete_endpoint(self, request: EndpointRequest) -> Reply:
-        await self.endpoints.remove(request.endpoint_id)
+        await self.parts.endpoints.remove(request.endpoint_id)
         return NOTHING
 
     async def _join(self, request: EndpointRequest) -> Reply:
-        docker = await self.networks.get(request.network_id)
-        if not self._starting.has_started and (returning := self._roster.in_sandbox(request.sandbox_key)):
-            self._containers.guard.check_return(docker, returning.workload or "")
-        await self._containers.guard.check_start(docker, endpoint=request.endpoint_id)
+        docker = await self.parts.networks.get(request.network_id)
+        if not self.parts.inventory.has_started and (
+            returning := self.parts.roster.in_sandbox(request.sandbox_key)
+        ):
+            self.parts.guard.check_return(docker, returning.workload or "")
+        await self.parts.guard.check_start(docker, endpoint=request.endpoint_id)
         is_gateway = await self._is_gateway(docker)
         by_networks = is_gateway is None or docker.has_docker_gateway
         candidates = await self._candidates(docker, request, by_networks=by_networks)
@@ -359,7 +332,7 @@ class DockerPlugin(Part):
             _, identity, service = candidates[0]
             self._check_image(identity.of_image if identity else ())
             if service is not None:
-                await self._containers.guard.check_service(docker, service)
+                await self.parts.guard.check_service(docker, service)
         starting = None if candidates is None else [candidate.container for candidate in candidates]
         if (first := await self._first_filter(docker, candidates, request.sandbox_key)) is None:
             try:
@@ -369,9 +342,9 @@ class DockerPlugin(Part):
                     f"a project's first security group needs the store, but {error}"
                 ) from None
         is_withheld = docker.lacks_host_uplink
-        if self.without_uplink is not None and not is_withheld:
-            is_withheld = await self.without_uplink.withholds(docker, starting)
-        attached = await self.endpoints.join(
+        if self.parts.without_uplink is not None and not is_withheld:
+            is_withheld = await self.parts.without_uplink.withholds(docker, starting)
+        attached = await self.parts.endpoints.join(
             docker,
             request.endpoint_id,
             request.sandbox_key or None,
@@ -379,7 +352,7 @@ class DockerPlugin(Part):
             lacks_host_uplink=is_withheld,
         )
         self._reconciler.restrictions.note_given(attached.port.id, first.restrictions)
-        others = other_networks(starting, docker.id, self.networks.names)
+        others = other_networks(starting, docker.id, self.parts.networks.names)
         if docker.has_docker_gateway:
             is_gateway = False
         elif is_gateway is None:
@@ -388,12 +361,12 @@ class DockerPlugin(Part):
             has_egress = not publishes and await network_has_egress(
                 self._site, docker.project, docker.network
             )
-            is_gateway = has_egress or not await self.networks.any_has_egress(others)
+            is_gateway = has_egress or not await self.parts.networks.any_has_egress(others)
         gateways = attached.config.gateways if is_gateway else ()
         await self._site.before_start(request.sandbox_key, has_gateway=bool(gateways))
-        routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
-        interface = await self.endpoints.hand_over(attached)
-        name = self.endpoints.interface_name_of(request.endpoint_id)
+        routes = await self.parts.endpoints.routes(attached, others, is_gateway=is_gateway)
+        interface = await self.parts.endpoints.hand_over(attached)
+        name = self.parts.endpoints.interface_name_of(request.endpoint_id)
         return {
             "InterfaceName": {"SrcName": interface, "DstPrefix": interface_prefix(name), "DstName": name},
             "Gateway": next((gateway for gateway in gateways if ":" not in gateway), ""),
@@ -418,15 +391,15 @@ class DockerPlugin(Part):
             with suppress(OSError):
                 saved = await relay.saved_container(request.sandbox_key)
         if saved is not None:
-            return [await self._identities.starting(saved, is_saved=True)]
-        return await self._starting.candidates(
+            return [await self.parts.identities.starting(saved, is_saved=True)]
+        return await self.parts.starting.candidates(
             docker.id,
             request.endpoint_id,
-            self.networks.names,
+            self.parts.networks.names,
             self._reconciler.facts(docker.project, docker.network),
             sandbox=request.sandbox_key,
             by_networks=by_networks,
-            identify=self._identities.starting,
+            identify=self.parts.identities.starting,
         )
 
     async def _first_filter(
@@ -438,26 +411,30 @@ class DockerPlugin(Part):
         lacks had a filter, the project has a group.
         """
         facts = partial(self._reconciler.facts, docker.project, docker.network)
-        if docker.id in self.networks.mislabelled:
+        if docker.id in self.parts.networks.mislabelled:
             return None
         if starting is None:
-            id = "" if self._starting.has_started else self._roster.owner_of(sandbox)
-            if (known := self._roster.entries.get(id)) is not None:
+            id = "" if self.parts.inventory.has_started else self.parts.roster.owner_of(sandbox)
+            if (known := self.parts.roster.entries.get(id)) is not None:
                 self._check_image(known.member.settings.of_image)
                 name, workload = known.member.name, known.workload
-                if (saved := self._roster.saved(id)) is not None and saved.name != name and facts().groups:
+                if (
+                    (saved := self.parts.roster.saved(id)) is not None
+                    and saved.name != name
+                    and facts().groups
+                ):
                     return None  # It was renamed while the agent was down.
-                restrictions = facts().restrictions(name, workload, self._roster.former_names(id, name))
+                restrictions = facts().restrictions(name, workload, self.parts.roster.former_names(id, name))
                 return common_filter([(known.member, restrictions)], facts())
-            return None if self._starting.has_started or facts().groups else FirstFilter()
+            return None if self.parts.inventory.has_started or facts().groups else FirstFilter()
         candidates = []
         for listed, identity, _ in starting:
             if identity is None:
                 return None
-            await self.swarm.catalogs.await_service(identity.labels)
-            if (of_service := await self.swarm.catalogs.labels_of(identity.labels)) is None:
+            await self.parts.swarm.catalogs.await_service(identity.labels)
+            if (of_service := await self.parts.swarm.catalogs.labels_of(identity.labels)) is None:
                 return None
-            names = listed.name, identity.workload, self._roster.former_names(listed.id, listed.name)
+            names = listed.name, identity.workload, self.parts.roster.former_names(listed.id, listed.name)
             candidates.append((identified_member(listed.name, identity, of_service), names))
         if len({member.settings.domains for member, _ in candidates}) == 1:
             with suppress(IntentError, Invalid, StoreError):
@@ -483,23 +460,23 @@ class DockerPlugin(Part):
 
     async def _publish(self, request: EndpointRequest) -> Reply:
         if request.published:
-            docker = await self.networks.get(request.network_id)
-            port = await self.endpoints.port(request.endpoint_id)
+            docker = await self.parts.networks.get(request.network_id)
+            port = await self.parts.endpoints.port(request.endpoint_id)
             if docker.lacks_host_uplink and docker.external is None:
                 raise IntentError(
                     "the container can't publish ports, because its network has plait.gateway=none",
                     "create the network again without that option",
                 )
             if port is not None and not docker.has_docker_gateway:
-                await self._published.publish(docker, port, request.published)
+                await self.parts.published.publish(docker, port, request.published)
         return NOTHING
 
     async def _unpublish(self, request: EndpointRequest) -> Reply:
-        if (port := await self.endpoints.port(request.endpoint_id)) is not None:
-            await self._published.revoke(port)
+        if (port := await self.parts.endpoints.port(request.endpoint_id)) is not None:
+            await self.parts.published.revoke(port)
         return NOTHING
 
     async def _describe_endpoint(self, request: EndpointRequest) -> Reply:
         with suppress(IntentError, Invalid, StoreError, OSError):  # Docker then fails to bind the port.
-            await self._published.prepare_connect(request.endpoint_id)
+            await self.parts.published.prepare_connect(request.endpoint_id)
         return FIXED[ENDPOINT_INFO]

@@ -16,18 +16,18 @@ Source: moby, libnetwork/endpoint.go, drivers/remote/driver.go and network.go (`
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 
 from plait.agent.frontend import Site
+from plait.docker.containers.inventory import Doubts, Inventory
 from plait.docker.driver.bindings import bindings_of, candidates, is_asked, of_versions
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import PortBinding
-from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachments import Attachments
 from plait.frontends.endpoint_config import interface_config
 from plait.frontends.engines.containers import Container
@@ -81,7 +81,7 @@ class _Sandbox:
 
 
 class PublishedPorts:
-    """The ports that this host's containers publish by `-p`. `on_doubt` gets a container (id) to inspect."""
+    """The ports that this host's containers publish by `-p`."""
 
     def __init__(
         self,
@@ -89,16 +89,17 @@ class PublishedPorts:
         attachments: Attachments,
         networks: DockerNetworks,
         endpoints: DockerEndpoints,
-        starting: StartingContainers,
+        inventory: Inventory,
+        doubts: Doubts,
     ) -> None:
-        self.on_doubt: Callable[[str], None] = lambda id: None
         self._site = site
         self._records = site.own.records
         self._unconfirmed = attachments.unconfirmed
         self._containers = attachments.containers
         self._networks = networks
         self._endpoints = endpoints
-        self._starting = starting
+        self._inventory = inventory
+        self._doubts = doubts
         self._sandboxes: dict[str, _Sandbox] = {}
         self._records.watchers.append(self._records_changed)
 
@@ -137,7 +138,7 @@ class PublishedPorts:
             sandbox.joining = ""
             return
         needed = self._networks.bridged_versions - set(map(version_of, port.ips))
-        is_restored = not self._starting.has_started and self._containers.at_ports([port.id])
+        is_restored = not self._inventory.has_started and self._containers.at_ports([port.id])
         if needed and not is_restored:  # With `live-restore`, a Docker that starts makes this call, too.
             async with self._note_call(port).lock:
                 await self._give_up(port, needed)
@@ -158,7 +159,7 @@ class PublishedPorts:
             if not sandbox.bindings or any(map(self._endpoints.is_deleted, record.gateways)):
                 return []
             if sandbox.called_at > inspected_at:
-                self.on_doubt(container.id)
+                self._doubts.add(container.id)
                 return []
             ends = [end for end in container.joined if end.endpoint_id in record.gateways]
             needs_routes = len(ends) > 1 or sandbox.unrouted
@@ -359,7 +360,7 @@ class PublishedPorts:
         sandbox = self._sandbox_of(port)
         sandbox.called_at = asyncio.get_running_loop().time()
         for record in self._containers.at_ports(sandbox.ports) if sandbox.bindings else ():
-            self.on_doubt(record.id)
+            self._doubts.add(record.id)
         return sandbox
 
     def _records_changed(self, changed: Collection[str]) -> None:

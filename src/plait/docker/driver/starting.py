@@ -22,6 +22,7 @@ from contextlib import suppress
 from functools import partial
 
 from plait.docker.containers.identities import Starting
+from plait.docker.containers.inventory import Inventory
 from plait.docker.swarm.catalog import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
@@ -42,25 +43,22 @@ CROWD = 32
 
 
 class StartingContainers:
-    """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
+    """Finds the containers that a call of the plugin may be about.
 
-    `former_names` returns those of a container, by its id and its name.
-    `owner_of` returns the id of the container that has a sandbox, or "", and `saved` that container from
-    Docker's files. `existing` returns the names of all containers, as the events say, `running` the names of
-    those that run, and `outsiders` the ids of those that are not in a network.
+    `former_names` returns those of a container, by its id and its name. `owner_of` returns the id of the
+    container that has a sandbox, or "", and `saved` that container from Docker's files.
     """
 
     def __init__(
         self,
         engine: DockerEngine,
+        inventory: Inventory,
+        former_names: Callable[[str, str], FormerNames],
         owner_of: Callable[[str], str] = lambda sandbox: "",
         saved: Callable[[str], ListedContainer | None] = lambda id: None,
     ) -> None:
-        self.has_started = False
-        self.existing: Callable[[], Collection[str]] = set
-        self.running: Callable[[], Collection[str | None]] = set
-        self.outsiders: Callable[[str], Collection[str]] = lambda network: ()
-        self.former_names: Callable[[str, str], FormerNames] = lambda id, name: ()
+        self._inventory = inventory
+        self._former_names = former_names
         self._owner_of = owner_of
         self._saved = saved
         self._engine = engine
@@ -70,6 +68,11 @@ class StartingContainers:
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
         self._overdue: set[str] = set()
         """The containers whose open inspection has outlasted a wait."""
+
+    @property
+    def has_started(self) -> bool:
+        """See `Inventory.has_started`."""
+        return self._inventory.has_started
 
     async def candidates(
         self,
@@ -95,7 +98,7 @@ class StartingContainers:
                 ]
                 found = [Starting(listed, None) for listed in possible]
                 found = [await identify(listed) for listed in possible]
-                former = {self.former_names(listed.id, listed.name) for listed in possible}
+                former = {self._former_names(listed.id, listed.name) for listed in possible}
                 traits = {_traits(candidate, facts, by_networks=by_networks) for candidate in found}
                 if len(traits) > 1 or len(former) > 1:
                     title = (await self._engine.endpoint_names(network)).get(endpoint)
@@ -113,13 +116,13 @@ class StartingContainers:
             return []
         if (saved := self._saved(id)) is not None:
             return [saved]
-        return await self._engine.containers_with_id(id) if len(self.running()) > CROWD else []
+        return await self._engine.containers_with_id(id) if len(self._running_names()) > CROWD else []
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
-        running = self.running()
+        running = self._running_names()
         is_crowded = len(running) > CROWD
-        if is_crowded and self.has_started and set(titles).isdisjoint(self.existing()):
+        if is_crowded and self.has_started and set(titles).isdisjoint(self._inventory.titles.values()):
             return set()
         only_stopped = is_crowded and set(titles).isdisjoint(running)
         listing = self._listing_of_stopped if only_stopped else self._listing
@@ -135,7 +138,7 @@ class StartingContainers:
         }
         titled = {id: title for id, title in remaining.items() if title}
         if titled and only_stopped:
-            remaining = dict.fromkeys(self.outsiders(network), "") | remaining
+            remaining = dict.fromkeys(self._inventory.outsiders(network), "") | remaining
         # A wait for the last candidate's inspection is shorter than the inspections of a crowd.
         skips_others = len(remaining) - len(titled) > CROWD
         if skips_others:
@@ -156,6 +159,9 @@ class StartingContainers:
             for id in answered:
                 del remaining[id]
         return set(remaining.values()) - {""}
+
+    def _running_names(self) -> set[str | None]:
+        return set(map(self._inventory.titles.get, self._inventory.started))
 
     async def _list(self, *, only_stopped: bool) -> list[ListedContainer]:
         """Docker may never answer, and later callers wait for this request.

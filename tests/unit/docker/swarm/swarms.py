@@ -111,7 +111,7 @@ class Node:
     async def follow(self, now: float = 0) -> None:
         """Survey the swarm, and do all work that follows. Nothing here waits for more than the loop."""
         await self.site.own.refresh()
-        await self.plugin.swarm.survey(now)
+        await self.plugin.parts.swarm.survey(now)
         for _ in range(1500):
             await asyncio.sleep(0)
             if not self.queue._is_due:

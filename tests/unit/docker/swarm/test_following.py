@@ -64,7 +64,7 @@ async def test_a_node_holds_a_network_until_the_swarm_ends(leader: Node, worker:
     await leader.follow()
     await worker.follow()
     await worker.call("NetworkDriver.DeleteNetwork", NetworkID=NETWORK)
-    assert await worker.plugin.networks.find(NETWORK)
+    assert await worker.plugin.parts.networks.find(NETWORK)
     leader.id = ""
     await leader.follow(60)
     await worker.follow(60)
@@ -91,7 +91,7 @@ async def test_labels_need_no_store_and_are_unknown_for_a_new_service(
     swarm.serve("db", "", "sql.shop")
     await leader.follow()
     await worker.follow()
-    catalogs = worker.plugin.swarm.catalogs
+    catalogs = worker.plugin.parts.swarm.catalogs
     assert await catalogs.labels_of({SERVICE_ID: "new"}) is None
     worker.lose_store()
     assert await catalogs.labels_of({SERVICE_ID: "api"}) == {"plait.groups": "shops", "Plait-Group": "x"}
@@ -113,7 +113,7 @@ async def test_a_task_gets_its_labels_from_the_store_while_the_replica_lags(
     service = SwarmService(name="api", labels={"plait.groups": "shops"})
     catalog = msgspec.json.encode(Catalog(id="s2", services={"api": service}))
     await swarm.store.commit((), [Put(keys.swarm_catalog("s2"), catalog)])
-    catalogs = leader.plugin.swarm.catalogs
+    catalogs = leader.plugin.parts.swarm.catalogs
     assert "s2" not in catalogs.by_id
     assert await catalogs.labels_of({SERVICE_ID: "api"}) == service.labels
 
@@ -212,7 +212,7 @@ async def test_changed_labels_are_stored_before_an_address_is_given_or_else_repo
     await leader.follow()
     swarm.serve("api", "10.0.0.2", labels={"plait.groups": "one"})
     await leader.request()
-    assert await leader.plugin.swarm.catalogs.labels_of({SERVICE_ID: "api"}) == {"plait.groups": "one"}
+    assert await leader.plugin.parts.swarm.catalogs.labels_of({SERVICE_ID: "api"}) == {"plait.groups": "one"}
     leader.lose_store()
     swarm.serve("api", "10.0.0.2", labels={"plait.groups": "other"})
     for now in (0, 5):
@@ -227,7 +227,7 @@ def test_services_of_any_names_have_names_of_their_own() -> None:
 
 
 async def test_a_slow_manager_does_not_replace_a_newer_catalog(leader: Node, swarm: Swarm) -> None:
-    key, writer = keys.swarm_catalog("s1"), leader.plugin.swarm._writer
+    key, writer = keys.swarm_catalog("s1"), leader.plugin.parts.swarm._writer
     await leader.follow()
     read = (await swarm.store.get([key])).items
     outdated = replace(decode_catalogs([read[key].value])["s1"], managers=("h1", "h3"))
