@@ -23,7 +23,7 @@ from plait.compile import EntryKey, FlowEntry, GroupEntry, MeterEntry, Touched
 from plait.flows.flow import Flow, Group, Meter, MeterKey
 from plait.flows.pipeline import Table
 
-Id = TypeVar("Id", int, MeterKey)
+K = TypeVar("K")
 CanWait = Callable[[bytes, FlowEntry], bool]
 
 POSTPONED_AT_ONCE = 250
@@ -349,7 +349,7 @@ class SwitchState:
         return is_loose_flow or key in self._loose_groups or key in self._loose_meters
 
 
-def differing_keys(has: Mapping[Id, object], wants: Mapping[Id, object]) -> set[Id]:
+def differing_keys(has: Mapping[K, object], wants: Mapping[K, object]) -> set[K]:
     return {id for id in has.keys() | wants.keys() if has.get(id) != wants.get(id)}
 
 

@@ -199,14 +199,15 @@ class Inspection(Part):
         has_meters = {meter.key: meter for meter in meters}
         compiler = self._engine.compiler
         wanted = compiler.flows
+        compiled: list[tuple[Mapping[Any, object], Mapping[Any, object]]] = [
+            (wanted, fresh.flows),
+            (compiler.groups, fresh.groups),
+            (compiler.meters, fresh.meters),
+        ]
         differences = [
             *(
                 f"differs from a fresh compile: {_key_text(key)}"
-                for current, now in (
-                    (wanted, fresh.flows),
-                    (compiler.groups, fresh.groups),
-                    (compiler.meters, fresh.meters),
-                )
+                for current, now in compiled
                 for key in differing_keys(dict(current), dict(now))
             ),
             *(f"missing on the switch: {Flow(key, b'')}" for key in wanted.keys() - has.keys()),
