@@ -82,6 +82,9 @@ BREAKS: dict[str, tuple[str, ...]] = {
         "surface: fault evpn-older-agent",
         "surface: fault group-ignored",
     ),
+    "Write `port:NAME` in a script that means only a container's first port": (
+        "surface: python plait.intent.Intent.lookup.other_ports",
+    ),
     "Exempt unencrypted tunnels from source NAT": (),
     "Set [`unannounced_vteps`](configuration.md#unannounced_vteps) on each host": (),
     "Open or block each published service that passes your rules in `DOCKER-USER`": (),

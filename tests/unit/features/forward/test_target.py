@@ -93,7 +93,7 @@ async def test_a_service_chooses_among_the_backends_that_can_take_connections(in
         ("default", "service/both", 80, "has no healthy backend"),
         ("default", "web", 8080, "has no TCP port 8080: choose 80"),
         ("default", "web-1", 80, "the agent on host 'stopped' of port 'web-1' is not running"),
-        ("default", "legacy", 80, "can't forward: upgrade it"),
+        ("default", "legacy", 80, "can't forward: leave its option host_services on"),
         ("default", "unplugged", 80, "is not up"),
         ("default", "nowhere", 80, "is on no host"),
     ],

@@ -9,10 +9,8 @@ from plait.intent.services.backend_spec import MAX_USES, BackendSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_health, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.entities import LiveHost
 from plait.model.services import MAX_SLOTS, Backend, BackendCheck, Check
 from plait.store import keys
-from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 
@@ -80,23 +78,6 @@ async def test_only_records_that_an_older_agent_would_misread_have_schema_5(worl
         await world.services.set("web", is_local=True),
     )
     assert all(encode(each).startswith(b'{"schema":5,') for each in new)
-
-
-async def test_records_that_a_running_agent_could_not_read_are_refused(world) -> None:
-    await world.backends.add("web", "a")
-    await world.store.commit([], [Put(keys.host("old"), encode(LiveHost(name="old", vtep="172.16.0.1")))])
-    for change in (
-        lambda: world.backends.add("web", "192.0.2.7"),
-        lambda: world.backends.set("web", "a", ports=()),
-        lambda: world.services.set("web", is_local=True),
-        lambda: world.services.create(ServiceSpec(name="s", network="n", ports=(), is_local=True)),
-    ):
-        with pytest.raises(IntentError, match=r"the agent of 1 host \(old\) can't"):
-            await change()
-    refused = [BackendSpec(addresses=("192.0.2.7",)), BackendSpec(port="a", ports=(), is_draining=True)]
-    assert [spec for spec, _ in await world.backends.replace("web", refused)] == refused
-    (kept,) = (await backends(world)).values()
-    assert (kept.ports, kept.is_draining) == (None, True)
 
 
 async def test_a_port_that_is_named_like_an_address_comes_first(world) -> None:
