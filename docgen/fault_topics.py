@@ -156,7 +156,6 @@ MEANINGS = {
 
 _RAISE_CONNTRACK = "raise the limit of the table; the message has the command for this host's datapath"
 _OPEN_FIREWALL = "allow the traffic before that rule; the message has the command where Plait knows it"
-_RECREATE = "create the container again, or remove the cause that the message gives"
 _REPLACE_PAIR = "replace the certificate and its key, as the message describes"
 REMEDIES = {
     "bgp-neighbor-unused": "correct the host or the neighbor, as the message describes",
