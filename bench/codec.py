@@ -19,7 +19,6 @@ from plait.wire.openflow.actions import (
     learn,
     learned_load,
     learned_match,
-    learned_output,
     load,
     nat,
     output,
@@ -75,8 +74,9 @@ def complex_flow(i: int) -> FlowMod:
             learn(
                 learned_match(Bits("eth_dst", 0, 48), Bits("eth_src", 0, 48)),
                 learned_load(Bits("reg0", 0, 16), Bits("in_port", 0, 16)),
-                learned_output(Bits("in_port", 0, 16)),
+                learned_load(Bits("reg1", 0, 16), 1),
                 table=7,
+                limit=1000,
             ),
             resubmit(41),
             output(3),

@@ -40,7 +40,6 @@ from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_buckets, decode_instructions
 from plait.wire.openflow.mods import GroupType
-from plait.wire.openflow.ports import IN_PORT
 
 DEPTH_MAX: Final = 64
 STEPS_MAX: Final = 4096
@@ -49,8 +48,6 @@ RECIRCULATIONS_MAX: Final = 6
 
 _REFUSED: Final = bytes((Punt.REFUSED,))
 _LOGGED: Final = bytes((Punt.LOG,)), bytes((Punt.DROPPED,))
-_SAME_TABLE: Final = 0xFF
-_IN_PORT_16: Final = IN_PORT & 0xFFFF
 _OF_CONNECTION: Final = ("ct_state", "ct_zone", "ct_mark", "ct_label")
 _FOUND_IN: Final = "zone that found its connection"
 _LEFT_BEHIND: Final = frozenset(
@@ -290,7 +287,9 @@ class _Walk:
                 case parsed.Resubmit() if action.table in ASIDE or action.table in self._switch.unfollowed:
                     pass
                 case parsed.Resubmit():
-                    self._resubmit(action, table, fields)
+                    self._depth += 1
+                    self.look_up(action.table, fields)
+                    self._depth -= 1
                 case parsed.Clone(inner):
                     self._apply(inner, table, dict(fields))
                 case parsed.Controller(userdata=userdata) if userdata == _REFUSED:
@@ -320,8 +319,6 @@ class _Walk:
                     fields["vlan_vid"] = TAGGED
                 case parsed.PopVlan():
                     fields.pop("vlan_vid", None)
-                case parsed.Note():
-                    pass
                 case _:
                     raise NotSimulated(f"{type(action).__name__} is not simulated")
 
@@ -392,15 +389,6 @@ class _Walk:
         for actions in buckets if group.type == GroupType.ALL else buckets[:1]:
             self._apply(actions, table, dict(fields))
         self._recirculated = before
-
-    def _resubmit(self, action: parsed.Resubmit, table: int, fields: dict[str, int]) -> None:
-        before = fields["in_port"]
-        if action.in_port not in (None, _IN_PORT_16):
-            fields["in_port"] = action.in_port
-        self._depth += 1
-        self.look_up(table if action.table == _SAME_TABLE else action.table, fields)
-        self._depth -= 1
-        fields["in_port"] = before
 
     def _on_the_wire(self, fields: Mapping[str, int]) -> Packet:
         kept = {name: value for name, value in fields.items() if name not in _LEFT_BEHIND and value}

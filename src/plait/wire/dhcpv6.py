@@ -192,9 +192,9 @@ def encode_option(code: int, value: bytes) -> bytes:
     return _OPTION.pack(code, len(value)) + value
 
 
-def encode_status(status: Status, text: str = "") -> bytes:
-    """Return the option with a status; `text` is for people."""
-    return encode_option(Option.STATUS, status.to_bytes(2, "big") + text.encode())
+def encode_status(status: Status) -> bytes:
+    """Return the option with a status."""
+    return encode_option(Option.STATUS, status.to_bytes(2, "big"))
 
 
 def encode_address(address: bytes, *, preferred_s: int, valid_s: int) -> bytes:

@@ -31,7 +31,6 @@ from plait.wire.openflow.actions import (
     load,
     move,
     nat,
-    note,
     output,
     output_reg,
     resubmit,
@@ -85,7 +84,6 @@ def ends(*actions: bytes, groups: Iterable[Group] = (), tunnels: Iterable[int] =
             [Delivered(7, Packet({"eth_src": 1, "eth_dst": 9}, 60)), Delivered(8, PACKET)],
             id="a clone is a copy",
         ),
-        pytest.param([note(b"hm"), output(7)], [Delivered(7, PACKET)], id="a note does nothing"),
         pytest.param(
             [check_pkt_larger(60, "reg1", 3), output_reg("reg1", 0, 16)],
             [Delivered(0, PACKET)],
@@ -137,14 +135,6 @@ def test_a_resubmit_comes_back_and_a_goto_does_not() -> None:
     seen = trace(flows)
     assert [end.ofport for end in seen.ends if isinstance(end, Delivered)] == [7, 6, 8]
     assert [step.table for step in seen.steps] == [0, 3, 4]
-
-
-def test_a_resubmit_may_pretend_another_port() -> None:
-    flows = [
-        flow(0, 1, match(), apply(resubmit(3, in_port=9))),
-        flow(3, 1, match(in_port=9), apply(output(1))),
-    ]
-    assert trace(flows).ends == (Delivered(1, PACKET),)
 
 
 def test_a_table_without_a_matching_flow_drops() -> None:

@@ -11,44 +11,19 @@ from typing import Final, Literal
 
 from plait.wire.openflow.conntrack import ct, ct_clear, nat
 from plait.wire.openflow.decode import decode_actions, decode_instructions
-from plait.wire.openflow.instructions import (
-    apply,
-    clear_actions,
-    goto,
-    instructions,
-    meter,
-    write_actions,
-    write_metadata,
-)
-from plait.wire.openflow.learning import learn, learned_load, learned_match, learned_output
+from plait.wire.openflow.instructions import apply, goto, instructions, meter
+from plait.wire.openflow.learning import learn, learned_load, learned_match
 from plait.wire.openflow.nicira import NICIRA, Bits, checked_header, nicira, short_header
 from plait.wire.openflow.oxm import field_of
-from plait.wire.openflow.ports import (
-    ALL,
-    ANY,
-    CONTROLLER,
-    FLOOD,
-    IN_PORT,
-    LOCAL,
-    NORMAL,
-    TABLE,
-    WHOLE_PACKET,
-)
+from plait.wire.openflow.ports import CONTROLLER, IN_PORT, WHOLE_PACKET
 
 __all__ = [
-    "ALL",
-    "ANY",
     "CONTROLLER",
-    "FLOOD",
     "IN_PORT",
-    "LOCAL",
-    "NORMAL",
-    "TABLE",
     "WHOLE_PACKET",
     "Bits",
     "apply",
     "check_pkt_larger",
-    "clear_actions",
     "clone",
     "conjunction",
     "controller",
@@ -63,13 +38,11 @@ __all__ = [
     "learn",
     "learned_load",
     "learned_match",
-    "learned_output",
     "load",
     "meter",
     "move",
     "multipath",
     "nat",
-    "note",
     "output",
     "output_cut",
     "output_reg",
@@ -77,13 +50,7 @@ __all__ = [
     "push_vlan",
     "resubmit",
     "set_field",
-    "set_queue",
-    "write_actions",
-    "write_metadata",
 ]
-
-ACTION_REASON: Final = 1
-"""OFPR_ACTION: why a packet-in comes, when an action sent it."""
 
 _HASHED: Final = {"connection": 3, "source": 4, "addresses": 6}
 """NX_HASH_FIELDS_SYMMETRIC_L3L4_UDP, NX_HASH_FIELDS_NW_SRC and NX_HASH_FIELDS_SYMMETRIC_L3."""
@@ -101,11 +68,9 @@ _MULTIPATH: Final = Struct("!HH2xHHI2xH4s")
 _PRESENT: Final = 0x1000
 
 
-def output(port: int, max_len: int | None = None) -> bytes:
-    """Send the packet out of a port; `max_len` bounds what CONTROLLER gets, in bytes (none: all of it)."""
-    if max_len is None:
-        max_len = WHOLE_PACKET if port == CONTROLLER else 0
-    return _OUTPUT.pack(0, 16, port, max_len)
+def output(port: int) -> bytes:
+    """Send the packet out of a port; `controller` sends it to the agent."""
+    return _OUTPUT.pack(0, 16, port, 0)
 
 
 def output_cut(port: int, size_bytes: int) -> bytes:
@@ -179,16 +144,14 @@ def move(src: str, dst: str, bits: int, *, src_ofs: int = 0, dst_ofs: int = 0) -
     return nicira(6, head + checked_header(source) + checked_header(target))
 
 
-def resubmit(table: int = 0xFF, in_port: int | None = None) -> bytes:
-    """Look the packet up in another table (0xff: this one), as if it came by `in_port` (none: as it did)."""
-    return _RESUBMIT.pack(0xFFFF, 16, NICIRA, 14, IN_PORT & 0xFFFF if in_port is None else in_port, table)
+def resubmit(table: int) -> bytes:
+    """Look the packet up in another table, and then go on with the following actions."""
+    return _RESUBMIT.pack(0xFFFF, 16, NICIRA, 14, IN_PORT & 0xFFFF, table)
 
 
 def controller(
     *,
     max_len: int = WHOLE_PACKET,
-    reason: int = ACTION_REASON,
-    controller_id: int = 0,
     userdata: bytes = b"",
     pause: bool = False,
     meter_id: int | None = None,
@@ -200,10 +163,6 @@ def controller(
     properties = []
     if max_len != WHOLE_PACKET:
         properties.append(b"\x00\x00\x00\x08" + max_len.to_bytes(2, "big") + b"\0\0")
-    if controller_id:
-        properties.append(b"\x00\x01\x00\x08" + controller_id.to_bytes(2, "big") + b"\0\0")
-    if reason != ACTION_REASON:
-        properties.append(b"\x00\x02\x00\x05" + reason.to_bytes(1, "big") + b"\0\0\0")
     if userdata:
         padding = b"\0" * (-(len(userdata) + 4) % 8)
         properties.append(b"\x00\x03" + (len(userdata) + 4).to_bytes(2, "big") + userdata + padding)
@@ -257,24 +216,14 @@ def dec_ttl() -> bytes:
     return b"\x00\x18\x00\x08\0\0\0\0"
 
 
-def push_vlan(ethertype: int = 0x8100) -> bytes:
-    """Add a VLAN tag; set_field("vlan_vid", 0x1000 | vlan) follows."""
-    return b"\x00\x11\x00\x08" + ethertype.to_bytes(2, "big") + b"\0\0"
+def push_vlan() -> bytes:
+    """Add a VLAN tag of 802.1Q; set_field("vlan_vid", 0x1000 | vlan) follows."""
+    return b"\x00\x11\x00\x08\x81\x00\0\0"
 
 
 def pop_vlan() -> bytes:
     """Remove the outer VLAN tag."""
     return b"\x00\x12\x00\x08\0\0\0\0"
-
-
-def set_queue(number: int) -> bytes:
-    """Send what follows through a queue."""
-    return _NUMBER.pack(21, 8, number)
-
-
-def note(data: bytes) -> bytes:
-    """Do nothing, and carry `data` along: its length becomes 6, 14, 22, … by zeros at the end."""
-    return nicira(8, data)
 
 
 def clone(*actions: bytes) -> bytes:

@@ -47,7 +47,7 @@ class BundleControl(msgspec.Struct, frozen=True):
         return frame(MessageType.BUNDLE_CONTROL, xid, _BODY.pack(self.bundle_id, self.step, self.flags))
 
 
-def bundle_add(bundle_id: int, xid: int, message: bytes, flags: int = ATOMIC | ORDERED) -> bytes:
+def bundle_add(bundle_id: int, xid: int, message: bytes) -> bytes:
     """Put an encoded message into a bundle; both must carry the same xid (OpenFlow 1.4.0, 7.3.9.6).
 
     Raises ValueError if it is too long for that.
@@ -55,7 +55,7 @@ def bundle_add(bundle_id: int, xid: int, message: bytes, flags: int = ATOMIC | O
     length = HEADER_BYTES + _BODY.size + len(message)
     if length > LONGEST_BYTES:
         raise too_long(length)
-    return _ADD.pack(VERSION, 34, length, xid, bundle_id, 0, flags) + message
+    return _ADD.pack(VERSION, 34, length, xid, bundle_id, 0, ATOMIC | ORDERED) + message
 
 
 @decoder("bundle_control")

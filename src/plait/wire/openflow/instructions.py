@@ -12,14 +12,7 @@ APPLY_ACTIONS: Final = 4
 CLEAR_ACTIONS: Final = 5
 METER: Final = 6
 
-_ORDER: Final = {
-    METER: 0,
-    APPLY_ACTIONS: 1,
-    CLEAR_ACTIONS: 2,
-    WRITE_ACTIONS: 3,
-    WRITE_METADATA: 4,
-    GOTO_TABLE: 5,
-}
+_ORDER: Final = {METER: 0, APPLY_ACTIONS: 1, GOTO_TABLE: 2}
 
 _ACTIONS_BYTES: Final = 0xFFF0
 """The largest multiple of 8 that the 16-bit length can hold, its own header included."""
@@ -30,17 +23,12 @@ def apply(*actions: bytes) -> bytes:
 
     Raises ValueError for more than 65,520 bytes.
     """
-    return _with_actions(APPLY_ACTIONS, actions)
-
-
-def write_actions(*actions: bytes) -> bytes:
-    """Put these actions into the action set, which runs after the last table."""
-    return _with_actions(WRITE_ACTIONS, actions)
-
-
-def clear_actions() -> bytes:
-    """Empty the action set."""
-    return b"\x00\x05\x00\x08\x00\x00\x00\x00"
+    if not actions:
+        return b""
+    body = b"".join(actions)
+    if len(body) > _ACTIONS_BYTES:
+        raise ValueError(f"{len(body)} bytes of actions: a flow holds at most {_ACTIONS_BYTES:,}")
+    return (APPLY_ACTIONS << 48 | len(body) + 8 << 32).to_bytes(8, "big") + body
 
 
 def goto(table: int) -> bytes:
@@ -51,11 +39,6 @@ def goto(table: int) -> bytes:
 def meter(number: int) -> bytes:
     """Let a meter drop what is above its rate."""
     return b"\x00\x06\x00\x08" + number.to_bytes(4, "big")
-
-
-def write_metadata(value: int, mask: int = 0xFFFFFFFFFFFFFFFF) -> bytes:
-    """Set the bits of the metadata register that `mask` names."""
-    return b"\x00\x02\x00\x18\x00\x00\x00\x00" + (value & mask).to_bytes(8, "big") + mask.to_bytes(8, "big")
 
 
 def instructions(*parts: bytes) -> bytes:
@@ -79,12 +62,3 @@ def with_first_action(action: bytes, of: bytes) -> bytes:
 
 def _place(part: bytes) -> int:
     return _ORDER[part[1]]
-
-
-def _with_actions(kind: int, actions: tuple[bytes, ...]) -> bytes:
-    if not actions:
-        return b""
-    body = b"".join(actions)
-    if len(body) > _ACTIONS_BYTES:
-        raise ValueError(f"{len(body)} bytes of actions: a flow holds at most {_ACTIONS_BYTES:,}")
-    return (kind << 48 | len(body) + 8 << 32).to_bytes(8, "big") + body

@@ -3,7 +3,7 @@
 from struct import Struct
 from typing import Final
 
-from plait.wire.openflow.nicira import Bits, checked_header, nicira, short_header
+from plait.wire.openflow.nicira import Bits, checked_header, nicira
 
 SEND_FLOW_REM: Final = 1
 DELETE_LEARNED: Final = 2
@@ -24,29 +24,15 @@ def learn(
     priority: int = 0x8000,
     cookie: int = 0,
     idle_timeout_s: int = 0,
-    hard_timeout_s: int = 0,
-    fin_idle_timeout_s: int = 0,
-    fin_hard_timeout_s: int = 0,
     flags: int = 0,
-    limit: int = 0,
-    result: Bits | None = None,
+    limit: int,
 ) -> bytes:
-    """Add a flow to `table`, made of `specs`: learned_match, learned_load and learned_output.
+    """Add a flow to `table`, made of `specs`: learned_match and learned_load.
 
-    `limit` bounds the flows learned (0: no bound); `result`, one bit, is set if the limit allowed the flow.
+    `limit`, at least 1, bounds the flows learned (NXAST_LEARN2).
     """
-    extra = b""
-    if result is not None:
-        if result.bits != 1:
-            raise ValueError(f"the result of learn() is one bit, {result.field} gives {result.bits}")
-        flags |= WRITE_RESULT
-        extra = _LIMIT.pack(limit, result.ofs) + short_header(result)
-    elif limit:
-        extra = _LIMIT.pack(limit, 0)
-    head = _LEARN.pack(
-        idle_timeout_s, hard_timeout_s, priority, cookie, flags, table, fin_idle_timeout_s, fin_hard_timeout_s
-    )
-    return nicira(45 if extra else 16, head + extra + b"".join(specs))
+    head = _LEARN.pack(idle_timeout_s, 0, priority, cookie, flags, table, 0, 0)
+    return nicira(45, head + _LIMIT.pack(limit, 0) + b"".join(specs))
 
 
 def learned_match(where: Bits, source: Bits | int) -> bytes:
@@ -57,11 +43,6 @@ def learned_match(where: Bits, source: Bits | int) -> bytes:
 def learned_load(where: Bits, source: Bits | int) -> bytes:
     """The learned flow loads into `where` what `source` holds in this packet, or a number."""
     return _spec(TO_LOAD, source, where.bits) + _place(where)
-
-
-def learned_output(source: Bits) -> bytes:
-    """The learned flow outputs to the port that `source` holds in this packet."""
-    return _spec(TO_OUTPUT, source, source.bits)
 
 
 def _spec(target: int, source: Bits | int, bits: int) -> bytes:

@@ -17,7 +17,6 @@ from plait.wire.openflow import bundle, multipart, packets
 from plait.wire.openflow.error_names import error_name
 from plait.wire.openflow.framing import VERSION, MessageType, frame
 from plait.wire.openflow.layout import PAIR, put_property
-from plait.wire.openflow.mods import Mod, decode_flow_mod, decode_group_mod, decode_meter_mod
 from plait.wire.openflow.nicira import NICIRA
 from plait.wire.openflow.packets import PacketIn
 
@@ -61,7 +60,7 @@ class Echo(msgspec.Struct, frozen=True):
 
 
 class Plain(msgspec.Struct, frozen=True):
-    """A message without a body: FEATURES_REQUEST, GET_CONFIG_REQUEST, BARRIER_REQUEST, …"""
+    """A message without a body: FEATURES_REQUEST or BARRIER_REQUEST."""
 
     type: int
 
@@ -183,13 +182,11 @@ Message = (
     | OpenFlowError
     | Echo
     | Features
-    | Config
     | Role
     | PacketIn
     | ForeignGroupChange
     | MultipartPart
     | bundle.BundleControl
-    | Mod
     | Other
 )
 
@@ -270,11 +267,7 @@ _DECODERS: Final[dict[int, Callable[[bytes], Message]]] = {
     MessageType.ECHO_REPLY: lambda body: Echo(body, is_reply=True),
     MessageType.EXPERIMENTER: _experimenter,
     MessageType.FEATURES_REPLY: lambda body: Features(*_FEATURES.unpack_from(body)),
-    MessageType.GET_CONFIG_REPLY: lambda body: Config(*_CONFIG.unpack_from(body)),
     MessageType.PACKET_IN: packets.decode_packet_in,
-    MessageType.FLOW_MOD: decode_flow_mod,
-    MessageType.GROUP_MOD: decode_group_mod,
-    MessageType.METER_MOD: decode_meter_mod,
     MessageType.MULTIPART_REPLY: _part,
     MessageType.ROLE_REPLY: lambda body: Role(*_ROLE.unpack_from(body)),
     MessageType.REQUESTFORWARD: _requestforward,

@@ -14,12 +14,12 @@ import msgspec
 
 from plait.wire.internet import PROTO_ICMPV6
 from plait.wire.openflow.framing import LONGEST_BYTES, VERSION, MessageType, frame, too_long
-from plait.wire.openflow.layout import PADDING, decoder, put_property, take_match
+from plait.wire.openflow.layout import PADDING, put_property
 from plait.wire.openflow.nicira import NICIRA
 from plait.wire.openflow.ports import ANY, ANY_GROUP, NO_BUFFER
 
-_FLOW_MOD: Final = Struct("!BBHIQQBBHHHIIIHHHH")
-_FLOW_MOD_BODY: Final = Struct("!QQBBHHHIIIHH")
+_FLOW_MOD: Final = Struct("!BBHIQQBB4xHIII4xHH")
+"""The zeros are the timeouts, the flags and the importance."""
 _GROUP_MOD: Final = Struct("!HBxI")
 BUCKET: Final = Struct("!HHII4x")
 _METER_MOD: Final = Struct("!HHI")
@@ -93,12 +93,6 @@ class FlowMod(msgspec.Struct, frozen=True, gc=False):
     cookie_mask: int = 0
     match: bytes = b""
     instructions: bytes = b""
-    flags: int = 0
-    idle_timeout_s: int = 0
-    hard_timeout_s: int = 0
-    importance: int = 0
-    out_port: int = ANY
-    out_group: int = ANY_GROUP
 
     def encode(self, xid: int) -> bytes:
         match = self.match
@@ -118,14 +112,10 @@ class FlowMod(msgspec.Struct, frozen=True, gc=False):
                 self.cookie_mask,
                 self.table,
                 self.command,
-                self.idle_timeout_s,
-                self.hard_timeout_s,
                 self.priority,
                 NO_BUFFER,
-                self.out_port,
-                self.out_group,
-                self.flags,
-                self.importance,
+                ANY,
+                ANY_GROUP,
                 1,
                 match_length,
             )
@@ -243,52 +233,3 @@ def drop_band(rate: int, *, burst: int = 0) -> bytes:
     Without a burst the switch takes, and prints, the rate.
     """
     return BAND.pack(1, BAND.size, rate, burst or rate)
-
-
-@decoder("flow_mod")
-def decode_flow_mod(body: bytes) -> FlowMod:
-    """A flow modification without its header; raises MalformedMessage."""
-    (
-        cookie,
-        cookie_mask,
-        table,
-        command,
-        idle_timeout_s,
-        hard_timeout_s,
-        priority,
-        _,
-        out_port,
-        out_group,
-        flags,
-        importance,
-    ) = _FLOW_MOD_BODY.unpack_from(body)
-    match, offset = take_match(body, _FLOW_MOD_BODY.size, len(body))
-    return FlowMod(
-        command,
-        table,
-        priority,
-        cookie,
-        cookie_mask,
-        match,
-        body[offset:],
-        flags,
-        idle_timeout_s,
-        hard_timeout_s,
-        importance,
-        out_port,
-        out_group,
-    )
-
-
-@decoder("group_mod")
-def decode_group_mod(body: bytes) -> GroupMod:
-    """A group modification without its header; raises MalformedMessage."""
-    command, kind, group_id = _GROUP_MOD.unpack_from(body)
-    return GroupMod(command, group_id, kind, body[_GROUP_MOD.size :])
-
-
-@decoder("meter_mod")
-def decode_meter_mod(body: bytes) -> MeterMod:
-    """A meter modification without its header; raises MalformedMessage."""
-    command, flags, meter_id = _METER_MOD.unpack_from(body)
-    return MeterMod(command, meter_id, flags, body[_METER_MOD.size :])

@@ -52,10 +52,10 @@ class MonitorResumed(msgspec.Struct, frozen=True):
 MonitorEvent = ForeignFlowChange | MonitorPaused | MonitorResumed
 
 
-def monitor_request(monitor_id: int = 1, table: int = ALL_TABLES) -> MultipartRequest:
+def monitor_request() -> MultipartRequest:
     """Ask for reports of changes from now on, without the existing flows."""
     flags = WATCH_ADD | WATCH_REMOVED | WATCH_MODIFY | WATCH_INSTRUCTIONS
-    body = _REQUEST.pack(monitor_id, ANY, ANY_GROUP, flags, table, 0) + put_match(b"")
+    body = _REQUEST.pack(1, ANY, ANY_GROUP, flags, ALL_TABLES, 0) + put_match(b"")
     return MultipartRequest(MultipartType.FLOW_MONITOR, body)
 
 

@@ -20,7 +20,8 @@ MORE: Final = 1
 HEADER: Final = Struct("!HH4x")
 
 _FLOW_REQUEST: Final = Struct("!B3xII4xQQ")
-_FLOW: Final = Struct("!HBxIIHHHHH2xQQQHH")
+_FLOW: Final = Struct("!HB9xH10xQQQHH")
+"""It skips the age, the timeouts, the flags and the importance."""
 _FLOW_HEAD_BYTES: Final = 48
 _GROUP: Final = Struct("!HBxI")
 _METER: Final = Struct("!HHI")
@@ -58,14 +59,8 @@ class FlowStats(msgspec.Struct, frozen=True):
     match: bytes
     instructions: bytes
     cookie: int
-    flags: int
-    idle_timeout_s: int
-    hard_timeout_s: int
-    importance: int
     n_packets: int
     n_bytes: int
-    duration_s: int
-    duration_ns: int
 
 
 class GroupDesc(msgspec.Struct, frozen=True):
@@ -112,14 +107,14 @@ def flow_request(
     return MultipartRequest(MultipartType.FLOW, body)
 
 
-def meter_request(meter_id: int = ALL_METERS) -> MultipartRequest:
-    """Ask for the configuration of a meter, or of all."""
-    return MultipartRequest(MultipartType.METER_CONFIG, meter_id.to_bytes(4, "big") + b"\0\0\0\0")
+def meter_request() -> MultipartRequest:
+    """Ask for the configuration of all meters."""
+    return MultipartRequest(MultipartType.METER_CONFIG, ALL_METERS.to_bytes(4, "big") + b"\0\0\0\0")
 
 
-def meter_stats_request(meter_id: int = ALL_METERS) -> MultipartRequest:
-    """Ask for the counters of a meter, or of all."""
-    return MultipartRequest(MultipartType.METER, meter_id.to_bytes(4, "big") + b"\0\0\0\0")
+def meter_stats_request() -> MultipartRequest:
+    """Ask for the counters of all meters."""
+    return MultipartRequest(MultipartType.METER, ALL_METERS.to_bytes(4, "big") + b"\0\0\0\0")
 
 
 DESC_REQUEST: Final = MultipartRequest(MultipartType.DESC)
@@ -138,13 +133,7 @@ def decode_flows(body: bytes) -> list[FlowStats]:
         (
             length,
             table,
-            duration_s,
-            duration_ns,
             priority,
-            idle,
-            hard,
-            flags,
-            importance,
             cookie,
             n_packets,
             n_bytes,
@@ -165,14 +154,8 @@ def decode_flows(body: bytes) -> list[FlowStats]:
                 body[offset + size : match_end],
                 body[after_match:after],
                 cookie,
-                flags,
-                idle,
-                hard,
-                importance,
                 n_packets,
                 n_bytes,
-                duration_s,
-                duration_ns,
             )
         )
         offset = after

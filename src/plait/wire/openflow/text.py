@@ -1,4 +1,4 @@
-"""Flows, groups and meters in the syntax that ovs-ofctl prints and reads."""
+"""Matches, instructions, groups and meters in the syntax that ovs-ofctl prints and reads."""
 
 from typing import Final
 
@@ -10,7 +10,7 @@ from plait.wire.openflow.mods import BAND, GroupMod, GroupType, MeterFlag
 from plait.wire.openflow.multipart import GroupDesc
 from plait.wire.openflow.ports import ANY, ANY_GROUP
 
-__all__ = ["flow_text", "group_text", "instructions_text", "match_text", "meter_text"]
+__all__ = ["group_text", "instructions_text", "match_text", "meter_text"]
 
 _METER_FLAGS: Final = {
     MeterFlag.KBPS: "kbps",
@@ -20,15 +20,6 @@ _METER_FLAGS: Final = {
 }
 _DROP: Final = 1
 _GROUP_TYPES: Final = ("all", "select", "indirect", "ff")
-
-
-def flow_text(table: int, priority: int, match: bytes, instructions: bytes, *, cookie: int = 0) -> str:
-    """One flow on one line. Raises MalformedMessage for bytes that are no match or no instructions."""
-    prefix = f"cookie={cookie:#x}, " if cookie else ""
-    matched = match_text(match)
-    comma = "," if matched else ""
-    actions = instructions_text(instructions)
-    return f"{prefix}table={table}, priority={priority}{comma}{matched} actions={actions}"
 
 
 def group_text(group: GroupDesc | GroupMod) -> str:

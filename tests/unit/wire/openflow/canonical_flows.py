@@ -4,16 +4,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from plait.wire.openflow.actions import (
-    ALL,
-    CONTROLLER,
-    FLOOD,
     IN_PORT,
-    LOCAL,
-    NORMAL,
     Bits,
     apply,
     check_pkt_larger,
-    clear_actions,
     clone,
     conjunction,
     controller,
@@ -27,13 +21,11 @@ from plait.wire.openflow.actions import (
     learn,
     learned_load,
     learned_match,
-    learned_output,
     load,
     meter,
     move,
     multipath,
     nat,
-    note,
     output,
     output_cut,
     output_reg,
@@ -41,11 +33,9 @@ from plait.wire.openflow.actions import (
     push_vlan,
     resubmit,
     set_field,
-    set_queue,
-    write_actions,
-    write_metadata,
 )
 from plait.wire.openflow.oxm import FIELDS, Field, match
+from plait.wire.openflow.ports import ALL, FLOOD, LOCAL, NORMAL
 
 Case = tuple[str, bytes, bytes]
 
@@ -205,7 +195,6 @@ LEARNED = (
     learned_match(Bits("eth_type", 0, 16), 0x86DD),
     learned_load(Bits("reg0", 0, 16), Bits("in_port", 0, 16)),
     learned_load(Bits("reg1", 3, 5), 9),
-    learned_output(Bits("in_port", 0, 16)),
 )
 
 ACTIONS: list[tuple[dict[str, Any], bytes]] = [
@@ -270,46 +259,30 @@ ACTIONS: list[tuple[dict[str, Any], bytes]] = [
     ),
     (TCP, move("tcp_flags", "reg0", 12)),
     (ARP, move("arp_sha", "arp_tha", 48) + move("arp_spa", "arp_tpa", 32) + move("eth_src", "arp_sha", 48)),
-    ({}, resubmit(5) + resubmit(7, 3) + resubmit(0xFF, 3)),
+    ({}, resubmit(5)),
     (
         {},
         controller()
         + controller(userdata=b"\1\2\3")
-        + controller(max_len=99, reason=2, controller_id=3, userdata=b"123456789", pause=True, meter_id=5),
+        + controller(max_len=99, userdata=b"123456789", pause=True, meter_id=5),
     ),
     ({}, output(1) + output(IN_PORT) + output(LOCAL) + output(NORMAL) + output(ALL) + output(FLOOD)),
-    ({}, output(CONTROLLER) + output(CONTROLLER, 5)),
     ({}, output_reg("reg15", 0, 32) + output_reg("reg0", 4, 16) + output_reg("metadata", 0, 32)),
     ({}, output_cut(1, 1414)),
     (IP, dec_ttl()),
-    (
-        {},
-        set_queue(5)
-        + note(b"hello!")
-        + note(b"")
-        + note(b"1234567")
-        + clone(output(1), set_field("reg0", 1)),
-    ),
+    ({}, clone(output(1), set_field("reg0", 1))),
     ({}, check_pkt_larger(1400, "reg0", 5) + check_pkt_larger(1400, "metadata", 63)),
     ({}, multipath(1, "reg11", 0, 32) + multipath(64, "metadata", 8, 6)),
     ({}, multipath(1024, "reg11", 0, 32, of="source", basis=65535)),
     (IP, conjunction(5, 1, 2)),
     (IP, conjunction(5, 1, 2) + conjunction(6, 2, 3)),
-    (TCP, ct() + ct_clear() + ct(commit=True, force=True, table=5, zone=7, alg=21)),
+    (TCP, ct() + ct_clear() + ct(commit=True, table=5, zone=7)),
     (TCP, ct(zone=Bits("reg1", 0, 16)) + ct(zone=Bits("metadata", 16, 16), table=0)),
     (TCP, ct(nat(), table=3) + ct(nat("src"), commit=True)),
     (
         TCP,
         ct(
-            nat(
-                "src",
-                first=b"\1\1\1\1",
-                last=b"\1\1\1\2",
-                first_port=1,
-                last_port=5,
-                persistent=True,
-                algorithm="hash",
-            ),
+            nat("src", first=b"\1\1\1\1", first_port=1, last_port=5),
             set_field("ct_mark", 1),
             set_field("ct_mark", 1, 0xF),
             set_field("ct_label", 1),
@@ -320,27 +293,11 @@ ACTIONS: list[tuple[dict[str, Any], bytes]] = [
         ),
     ),
     (TCP, ct(set_field("ct_mark", 1), nat("dst", first=b"\1\1\1\1", first_port=1), commit=True)),
-    (TCP, ct(nat("dst", first=b"\1" * 4, last=b"\1" * 4), commit=True)),
-    (TCP6, ct(nat("dst", first=b"\1" * 16, algorithm="random"), commit=True)),
-    (TCP6, ct(nat("src", first=b"\1" * 16, last=b"\2" * 16, first_port=5, last_port=6), commit=True)),
-    (
-        {"in_port": 1},
-        learn(
-            *LEARNED,
-            table=5,
-            priority=9,
-            cookie=4,
-            idle_timeout_s=3,
-            hard_timeout_s=5,
-            fin_idle_timeout_s=4,
-            fin_hard_timeout_s=6,
-            flags=3,
-        ),
-    ),
-    ({}, learn(table=5)),
+    (TCP, ct(nat("dst", first=b"\1" * 4), commit=True)),
+    (TCP6, ct(nat("dst", first=b"\1" * 16), commit=True)),
+    (TCP6, ct(nat("src", first=b"\1" * 16, first_port=5, last_port=6), commit=True)),
+    ({"in_port": 1}, learn(*LEARNED, table=5, priority=9, cookie=4, idle_timeout_s=3, flags=3, limit=1)),
     ({}, learn(LEARNED[1], table=5, limit=4)),
-    ({}, learn(LEARNED[1], table=5, limit=4, result=Bits("reg0", 4, 1))),
-    ({}, learn(table=5, result=Bits("reg0", 4, 1))),
     (
         NS,
         set_field("icmpv6_type", 136)
@@ -358,21 +315,24 @@ INSTRUCTIONS: list[bytes] = [
     b"",
     apply(),
     goto(5),
-    clear_actions(),
-    write_metadata(5),
-    write_metadata(0xFF, 0xF0),
     meter(5),
-    write_actions(group(5), output(2), dec_ttl(), set_field("reg0", 1), push_vlan()),
     instructions(apply(output(1)), goto(7)),
-    instructions(
-        goto(5),
-        apply(output(1)),
-        meter(5),
-        write_metadata(5, 0xFF),
-        write_actions(output(1)),
-        clear_actions(),
-    ),
+    instructions(goto(5), apply(output(1)), meter(5)),
 ]
+
+FOREIGN: list[str] = [
+    "actions=resubmit(3,7),resubmit:3",
+    "actions=controller(max_len=99,reason=invalid_ttl,id=3,userdata=01),CONTROLLER:65535,CONTROLLER:5",
+    "actions=set_queue:5,note:68.69,note:01.02.03.04.05.06.07,push_vlan:0x88a8",
+    "tcp,actions=ct(commit,force,table=5,zone=7,alg=ftp)",
+    "tcp,actions=ct(commit,nat(src=1.1.1.1-1.1.1.2:1-5,persistent,hash))",
+    "tcp6,actions=ct(commit,nat(dst=1::1,random)),ct(commit,nat(src=[1::1]-[2::2]:5-6))",
+    "actions=learn(table=5),learn(table=5,limit=4,result_dst=reg0[4]),learn(table=5,result_dst=reg0[4])",
+    "actions=learn(table=5,hard_timeout=5,fin_idle_timeout=4,fin_hard_timeout=6,output:in_port)",
+    "actions=write_metadata:5",
+    "ip,actions=output:1,clear_actions,write_actions(group:5,dec_ttl),write_metadata:0xf0/0xf0,goto_table:5",
+]
+"""Actions that Plait never builds. The agent logs them when another program adds such a flow."""
 
 CASES: list[Case] = [
     *field_cases(),

@@ -26,7 +26,6 @@ from plait.wire.openflow.actions import (
     learn,
     learned_load,
     learned_match,
-    learned_output,
     load,
     meter,
     move,
@@ -37,8 +36,6 @@ from plait.wire.openflow.actions import (
     output_reg,
     resubmit,
     set_field,
-    set_queue,
-    write_metadata,
 )
 
 SIMPLE = [
@@ -50,7 +47,6 @@ SIMPLE = [
     load("metadata", 8, 16, 0xABCD),
     move("reg0", "reg1", 8, src_ofs=4, dst_ofs=12),
     resubmit(9),
-    resubmit(9, 4),
     controller(userdata=b"abc", pause=True, meter_id=4),
     nat("src", first=b"\x0a\0\0\1"),
     conjunction(77, 2, 3),
@@ -58,12 +54,11 @@ SIMPLE = [
     multipath(3, "reg11", 4, 8),
     multipath(3, "reg11", 4, 8, of="source", basis=7),
     dec_ttl(),
-    set_queue(1),
     learn(
         learned_match(Bits("eth_dst", 0, 48), Bits("eth_src", 0, 48)),
         learned_load(Bits("reg0", 0, 16), 7),
-        learned_output(Bits("in_port", 0, 16)),
         table=4,
+        limit=9,
     ),
 ]
 MEANINGS = [
@@ -75,7 +70,6 @@ MEANINGS = [
     parsed.Load(Bits("metadata", 8, 16), 0xABCD),
     parsed.Move(Bits("reg0", 4, 8), Bits("reg1", 12, 8)),
     parsed.Resubmit(None, 9),
-    parsed.Resubmit(4, 9),
     parsed.Controller(max_len=0xFFFF, reason=1, controller_id=0, userdata=b"abc", pause=True, meter_id=4),
     parsed.Nat(
         direction="src",
@@ -91,7 +85,6 @@ MEANINGS = [
     parsed.Multipath("symmetric_l3l4+udp", 0, "hrw", 3, 0, Bits("reg11", 4, 8)),
     parsed.Multipath("nw_src", 7, "hrw", 3, 0, Bits("reg11", 4, 8)),
     parsed.DecTtl(),
-    parsed.SetQueue(1),
     parsed.Learn(
         table=4,
         priority=0x8000,
@@ -101,12 +94,11 @@ MEANINGS = [
         fin_idle_timeout_s=0,
         fin_hard_timeout_s=0,
         flags=0,
-        limit=0,
+        limit=9,
         result=None,
         parts=(
             parsed.LearnedPart("match", Bits("eth_src", 0, 48), Bits("eth_dst", 0, 48), 48),
             parsed.LearnedPart("load", 7, Bits("reg0", 0, 16), 16),
-            parsed.LearnedPart("output", Bits("in_port", 0, 16), None, 16),
         ),
     ),
 ]
@@ -154,10 +146,9 @@ def test_setting_under_a_mask_sets_exactly_those_bits(name: str, value: int, mas
 
 
 def test_instructions_come_in_the_order_of_the_switch() -> None:
-    assert decode_instructions(instructions(goto(5), write_metadata(1, 3), apply(output(1)), meter(2))) == (
+    assert decode_instructions(instructions(goto(5), apply(output(1)), meter(2))) == (
         parsed.Meter(2),
         parsed.ApplyActions((parsed.Output(1, 0),)),
-        parsed.WriteMetadata(1, 3),
         parsed.GotoTable(5),
     )
 
@@ -179,9 +170,8 @@ def test_nothing_to_apply_is_no_instruction() -> None:
         (lambda: load("nsh_spi", 0, 4, 1), "long OXM header"),
         (lambda: move("reg0", "eth_dst", 33), "reg0[0..32] is not inside"),
         (lambda: ct(zone=Bits("reg0", 0, 8)), "a zone has 16 bits"),
-        (lambda: nat("src", last=b"\1\2\3\4"), "begins with `first`"),
+        (lambda: nat("src", last_port=4), "begins with `first_port`"),
         (lambda: nat(first=b"\1\2\3\4"), "only with a direction"),
-        (lambda: nat("src", first=b"\1" * 4, last=b"\1" * 16), "different IP versions"),
         (lambda: conjunction(1, 3, 2), "2 to 64 clauses"),
         (lambda: multipath(0, "reg0", 0, 4), "over 0 links: 1 to 16 fit"),
         (lambda: multipath(17, "reg0", 0, 4), "over 17 links: 1 to 16 fit"),

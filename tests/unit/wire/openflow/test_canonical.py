@@ -27,9 +27,9 @@ from plait.wire.openflow.mods import (
     bucket,
     drop_band,
 )
-from plait.wire.openflow.text import flow_text, group_text
+from plait.wire.openflow.text import group_text, instructions_text, match_text
 
-from .canonical_flows import CASES
+from .canonical_flows import CASES, FOREIGN
 
 
 @pytest.fixture
@@ -67,12 +67,19 @@ async def test_the_switch_prints_every_flow_back_as_it_was_sent(switch: Any) -> 
 async def test_flows_read_as_ovs_ofctl_prints_them(ovs: Any, switch: Any) -> None:
     mods = [FlowMod(FlowCommand.ADD, 0, 1000 + i, 0, 0, m, n) for i, (_, m, n) in enumerate(CASES)]
     assert not await switch.send(mods)
+    for priority, text in enumerate(FOREIGN, 1):
+        ovs.ofctl("add-flow", switch.name, f"priority={priority},{text}")
 
     printed: dict[int, str] = {}
     for line in ovs.ofctl("--no-names", "--no-stats", "dump-flows", switch.name).splitlines():
         if "priority=" in line:
-            printed[int(re.split(r"priority=|[, ]", line)[2])] = f"table=0, {line.strip()}"
-    ours = {1000 + i: flow_text(0, 1000 + i, m, n) for i, (_, m, n) in enumerate(CASES)}
+            printed[int(re.split(r"priority=|[, ]", line)[2])] = line.strip()
+    ours = {
+        flow.priority: f"priority={flow.priority},{match_text(flow.match)}".rstrip(",")
+        + f" actions={instructions_text(flow.instructions)}"
+        for flow in await switch.dump_flows()
+    }
+    assert len(ours) == len(CASES) + len(FOREIGN)
 
     # ovs-ofctl 3.1 leaves the contexts of NSH out where nsh_mdtype is not matched too.
     assert {i: text for i, text in ours.items() if text != printed[i] and "nsh_c" not in text} == {}

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.support.openflow import FlowFlag
 
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow import multipart
@@ -48,7 +47,7 @@ from plait.wire.openflow.mods import (
 from plait.wire.openflow.monitor import decode_monitor, monitor_request
 from plait.wire.openflow.oxm import decode_match, match
 from plait.wire.openflow.packets import PacketIn, PacketOut, Resume, SetPacketInFormat, decode_packet_in2
-from plait.wire.openflow.text import flow_text, group_text, meter_text
+from plait.wire.openflow.text import group_text, instructions_text, match_text, meter_text
 
 ETHERNET = bytes.fromhex("ffffffffffff0200000000010800") + bytes(46)
 IP = match(eth_type=0x0800)
@@ -61,9 +60,6 @@ FLOW = FlowMod(
     0,
     match(in_port=1, eth_type=0x0800, ipv4_dst=(0x0A000000, 0xFF000000)),
     instructions(apply(output(2)), goto(9)),
-    FlowFlag.SEND_FLOW_REM,
-    60,
-    300,
 )
 GROUP = GroupMod(
     GroupCommand.ADD, 9, GroupType.SELECT, bucket(output(1), weight=2) + bucket(output(2), weight=3)
@@ -97,7 +93,7 @@ PRINTED: list[tuple[Any, list[str]]] = [
         [
             "OFPT_FLOW_MOD (OF1.4) (xid=0x7): ADD table:7 "
             "priority=100,ip,in_port=1,nw_dst=10.0.0.0/8 cookie:0x5a "
-            "idle:60 hard:300 send_flow_rem actions=output:2,goto_table:9"
+            "actions=output:2,goto_table:9"
         ],
     ),
     (FlowMod(FlowCommand.DELETE_STRICT, 3, 5, 1, 3, IP), ["DEL_STRICT table:3 priority=5,ip cookie:0x1/0x3"]),
@@ -125,7 +121,7 @@ PRINTED: list[tuple[Any, list[str]]] = [
     (multipart.DESC_REQUEST, ["OFPST_DESC request"]),
     (multipart.GROUP_REQUEST, ["OFPST_GROUP_DESC request"]),
     (multipart.meter_request(), ["OFPST_METER_CONFIG request", "meter=all"]),
-    (multipart.meter_stats_request(5), ["OFPST_METER request", "meter=5"]),
+    (multipart.meter_stats_request(), ["OFPST_METER request", "meter=all"]),
     (multipart.flow_request(table=4, match=IP), ["OFPST_FLOW request", "table=4", "ip"]),
     (monitor_request(), ["OFPST_FLOW_MONITOR request", "flags=add,delete,modify,actions"]),
 ]
@@ -188,13 +184,6 @@ def test_a_message_in_a_bundle_carries_its_own_xid(ovs: Any) -> None:
     assert "OFPT_FLOW_MOD (OF1.4) (xid=0x7): ADD table:7" in printed
 
 
-@pytest.mark.parametrize("mod", [FLOW, GROUP, METER, FlowMod(FlowCommand.DELETE, 0xFF)])
-def test_modifications_come_back_as_they_were(mod: Any) -> None:
-    [(kind, xid, body)] = Framer().receive(mod.encode(99))
-    assert xid == 99
-    assert decode(kind, body) == mod
-
-
 PORT = bytes.fromhex(
     "00000003 0048 0000 020000000001 0000".replace(" ", "")
     + b"tap-eth0".ljust(16, b"\0").hex()
@@ -214,7 +203,6 @@ RECEIVED: list[tuple[int, bytes, Any]] = [
         bytes.fromhex("0000360724 3cfd46 00000000 fe 00 0000 0000024f 00000000".replace(" ", "")),
         Features(0x360724_3CFD46, 0, 254, 0, 0x24F),
     ),
-    (MessageType.GET_CONFIG_REPLY, bytes.fromhex("0000ffff"), Config()),
     (MessageType.ROLE_REPLY, bytes.fromhex("00000002 00000000 0000000000000009"), Role(2, 9)),
     (MessageType.PORT_STATUS, bytes.fromhex("0200000000000000") + PORT, None),
     (MessageType.REQUESTFORWARD, GROUP.encode(3), ForeignGroupChange(False, 0, 9, GROUP.encode(3))),
@@ -341,8 +329,8 @@ DECODERS: list[tuple[Any, bytes]] = [
     (decode_instructions, FLOW.instructions),
     (decode_actions, output(1) + output(2)),
     (decode_packet_in2, bytes(8) + put_property(0, ETHERNET) + put_property(5, b"\1")),
-    (lambda data: flow_text(0, 1, data, b""), FLOW.match),
-    (lambda data: flow_text(0, 1, b"", data), FLOW.instructions),
+    (match_text, FLOW.match),
+    (instructions_text, FLOW.instructions),
     (lambda data: meter_text(1, MeterFlag.KBPS | MeterFlag.BURST, data), drop_band(5)),
     (lambda data: group_text(GroupMod(0, 1, 9, data)), GROUP.buckets),
     *((lambda data, kind=kind: decode(kind, data), body) for kind, body, _ in RECEIVED),
