@@ -124,7 +124,7 @@ def test_projects_do_not_see_each_other(plait) -> None:
 def live(plait, host: str, *, health: str = "ok") -> None:
     plait.put(
         Put(keys.inventory(host), b'{"name":"%s"}' % host.encode()),
-        Put(keys.host(host), encode(LiveHost(name=host, vtep="172.16.0.1", version="0.1.0"))),
+        Put(keys.host(host), encode(LiveHost(name=host, vtep="172.16.0.1", version="0.5.0"))),
         Put(keys.health(host), encode(Health(host=host, components=(("switch", health),)))),
     )
 
