@@ -10,7 +10,7 @@ from plait.net.docker.networks import ListedNetwork
 from plait.net.docker.swarm import ListedNode, ListedService, ListedTask
 
 RETRY_SERVICE = "plait-retry"
-"""A service without tasks, which exists only for a moment: see `manager.py`."""
+"""A service without tasks, which exists only for a moment: see `catalog_writer.py`."""
 
 
 @dataclass(frozen=True)
