@@ -14,8 +14,6 @@ from plait.model.fault_kinds import (
     FIREWALL_DROPS_EGRESS,
     FIREWALL_DROPS_PORT,
     GATEWAY_SILENT,
-    NO_DEFAULT_ROUTE,
-    NO_REMOTE_NAMES,
     TAP_MAC,
     TAP_OFFLOADS,
 )
@@ -28,12 +26,6 @@ from plait.model.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store import keys
 
-_WITHOUT_CODES = {
-    NO_DEFAULT_ROUTE: "container {container!r} has no default route",
-    NO_REMOTE_NAMES: "container {container!r} finds no names of other hosts",
-    GATEWAY_SILENT: "gateway {gateway} of network {network!r} does not answer",
-}
-"""How the releases that had no codes begin these reports. Their agents still run during an upgrade."""
 _FIX_ADDRESS = (
     ". A rule can't name a security group of another project, so first give that container a fixed address "
     "(--ip, or ipv4_address in Compose), which no later container gets"
@@ -253,9 +245,4 @@ class Reports:
         for problem in (*health.details, *health.problems):
             if (problem.code, problem.subject) == (kind.code, kind.subject.format(**subject)):
                 return problem.text
-        if kind not in _WITHOUT_CODES:
-            return ""
-        beginning = _WITHOUT_CODES[kind].format(**subject)
-        states = (part for _, state in health.components for part in state.split("; "))
-        reports = (*states, *(problem.text for problem in health.problems if not problem.code))
-        return next((report for report in reports if report.startswith(beginning)), "")
+        return ""

@@ -1,13 +1,15 @@
 """`plait why` where intent alone does not decide: ports that are down, routers outside, reports of agents."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
 
 from plait.agent.faults import Faults
 from plait.model.codec import encode
-from plait.model.entities import Health, LiveHost, Problem
-from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE
+from plait.model.entities import Health, LiveHost
+from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.faults import Fault
 from plait.store import keys
 from plait.store.api import Put
 
@@ -17,11 +19,11 @@ from .test_why_services_and_outside import CLIENT, CLIENT6, VTEPS, fails, may_pa
 __all__ = ("world",)
 
 
-def report(plait, host: str, *, state: str = "ok", problem: str = "") -> None:
-    """Report as an agent without codes does."""
-    problems = (Problem(kind="host", name=host, text=problem),) if problem else ()
-    health = Health(host=host, components=(("containers", state),), problems=problems)
-    plait.put(Put(keys.health(host), encode(health)))
+def report(plait, host: str, *of_host: Fault, containers: Sequence[Fault | str] = ()) -> None:
+    faults = Faults(host)
+    faults.set("gateways", *of_host)
+    faults.set_component("containers", containers)
+    plait.put(Put(keys.health(host), encode(faults.health())))
 
 
 def set_gateway(plait, *options: str) -> None:
@@ -91,9 +93,7 @@ def test_ipv4_without_snat_is_routed_by_the_gateway_host(world) -> None:
 
 def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None:
     world.ok("publish", "b", "8443", "--network", "wan")
-    report(
-        world, "h1", problem="gateway 203.0.113.1 of network 'wan' does not answer 203.0.113.101: check it"
-    )
+    report(world, "h1", GATEWAY_SILENT(gateway="203.0.113.1", network="wan", details="", address="x"))
     for asked in (("a", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
         assert fails(world, *asked)[0]["reason"].startswith("on host 'h1', gateway 203.0.113.1 of network")
     for asked in (("b", CLIENT), ("a", "203.0.113.7"), ("--from-outside", CLIENT, "203.0.113.102:8443")):
@@ -102,9 +102,10 @@ def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None
 
 def test_a_container_without_a_default_route_exchanges_nothing_with_the_outside(world) -> None:
     world.ok("publish", "b", "8443", "--network", "wan")
-    report(world, "h2", state="container 'x' is closed; container 'b' has no default route: restart it")
+    fault = NO_DEFAULT_ROUTE(container="b")
+    report(world, "h2", containers=["container 'x' is closed", fault])
     for asked in (("b", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
-        assert fails(world, *asked)[0]["reason"] == "container 'b' has no default route: restart it"
+        assert fails(world, *asked)[0]["reason"] == fault.text
     passes(world, "c", CLIENT)
 
 
@@ -121,7 +122,9 @@ def test_reported_faults_are_found_whatever_their_wording(world) -> None:
 
 
 def test_a_name_of_another_host_fails_when_the_container_asks_another_server(world) -> None:
-    report(world, "h2", state="container 'b' finds no names of other hosts, because it asks 192.0.2.53 first")
+    report(
+        world, "h2", containers=[NO_REMOTE_NAMES(container="b", reason="because it asks 192.0.2.53 first")]
+    )
     assert "because it asks 192.0.2.53 first" in fails(world, "b", "shop")[0]["reason"]
     world.ok("port", "set", "c", "--host", "h1")
     say_up(world, "c")
