@@ -108,10 +108,10 @@ def adopt(
         plan = session.wait(adopting.plan_deletion(socket, networks))
     elif update:
         plan = session.run(lambda to: adopting.plan_update(socket, to.store, networks, renumber=renumber))
-    elif host is None:
-        plan = session.run(lambda to: adopting.plan_adoption(socket, to.store, chosen, **flags))
     else:
-        plan = session.run(lambda to: adopting.plan_join(socket, to.store, host, chosen, **flags))
+        plan = session.run(
+            lambda to: adopting.plan_adoption(socket, to.store, chosen, from_host=host, **flags)
+        )
     needs_uplink = not docker_gateway and not all(step.adoption.wanted.is_internal for step in plan.steps)
     if needs_uplink and not plan.has_host_uplink:
         problem = "containers would lose their egress and their published ports"

@@ -44,7 +44,6 @@ __all__ = [
     "carry_out",
     "plan_adoption",
     "plan_deletion",
-    "plan_join",
     "plan_project",
     "plan_undo",
     "plan_update",
@@ -61,36 +60,22 @@ async def plan_adoption(
     store: Store,
     selection: Selection,
     *,
+    from_host: str | None = None,
     renumber: bool = False,
     docker_gateway: bool = False,
     allows_egress: bool = False,
 ) -> Plan:
-    """Plan to adopt networks of this host. With `renumber` they get new subnets.
+    """Plan to adopt networks of this host, or to join those that `from_host` has adopted.
 
+    `renumber`: they get new subnets; in a join, the local ones that clash with them do.
     `docker_gateway`: they get `plait.gateway=docker`. `allows_egress`: also where a bridge has none.
     """
-    planner = Planner(
-        await read_server(socket), await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway
-    )
-    planner.adopt(selection)
-    await confined.check(planner.plan, store, planner.server.host)
-    return await _with_kernel(planner.plan, planner.server, egress="allow" if allows_egress else "refuse")
-
-
-async def plan_join(
-    socket: str,
-    store: Store,
-    host: str,
-    selection: Selection,
-    *,
-    renumber: bool = False,
-    docker_gateway: bool = False,
-    allows_egress: bool = False,
-) -> Plan:
-    """Plan to join another host's adopted networks. With `renumber`, clashing local ones get new subnets."""
-    server = await read_server(socket, with_defaults=True)
+    server = await read_server(socket, with_defaults=from_host is not None)
     planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
-    planner.join(host, selection)
+    if from_host is None:
+        planner.adopt(selection)
+    else:
+        planner.join(from_host, selection)
     await confined.check(planner.plan, store, planner.server.host)
     return await _with_kernel(planner.plan, server, egress="allow" if allows_egress else "refuse")
 

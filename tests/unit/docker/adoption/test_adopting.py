@@ -55,7 +55,7 @@ async def test_each_command_checks_the_hosts_grants_and_its_firewall(monkeypatch
         case "adopt":
             plan = await adopting.plan_adoption("", store, Selection())
         case "join":
-            plan = await adopting.plan_join("", store, "h1", Selection())
+            plan = await adopting.plan_adoption("", store, Selection(), from_host="h1")
         case _:
             plan = await adopting.plan_project("", store, "shop", [WEB])
     obstacles = " ".join(map(str, plan.obstacles))
