@@ -128,8 +128,8 @@ class _Deployment:
             return False
         return hosts.isdisjoint(self._reports.silent) and not any(map(self._reports_of, hosts))
 
-    def problem(self, fault: Fault, *, seen_by: str = "") -> Problem:
-        return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
+    def problem(self, fault: Fault) -> Problem:
+        return fault.of(Application.kind, self._application.name, self._application.project)
 
     def problems(self, just_stopped: Iterable[str]) -> Iterator[Problem]:
         absent = []

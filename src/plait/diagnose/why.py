@@ -628,42 +628,29 @@ def _backend_ports(served: Served | None) -> Iterator[tuple[Port, str]]:
 
 def _choose_attempt(stored: Stored, sender: Port, resolved: Target, question: Question) -> Attempt | None:
     """Return the connection to try; None if the ends have no addresses of one IP version."""
-    sources = _port_addresses(sender, stored.ips_of(sender), question.from_address)
+    sources = _addresses(sender, stored.ips_of(sender), question.from_address)
     targets = [resolved.address]
     if resolved.port is not None:
-        targets = _port_addresses(resolved.port, stored.ips_of(resolved.port), question.to_address)
+        targets = _addresses(resolved.port, stored.ips_of(resolved.port), question.to_address)
     elif resolved.service is not None:
-        targets = _service_addresses(resolved.service, question.to_address)
+        targets = _addresses(resolved.service, resolved.service.ips, question.to_address)
     pairs = [(one, other) for one in sources for other in targets if (":" in one) == (":" in other)]
     if not pairs:
         return None
     return replace(first_packet(*pairs[0], question.protocol, question.number), domain=resolved.domain)
 
 
-def _service_addresses(service: Service, wanted: str | None) -> list[str]:
-    """The addresses of a service that come into question. Raises NoAddress, Invalid."""
-    if wanted is None:
-        return list(service.ips)
-    address = str(spelling.address(wanted))
-    if address not in service.ips:
-        listed = ", ".join(service.ips)
-        raise NoAddress(
-            f"service {service.name!r} does not have {address}", f"choose one that it has: {listed}"
-        )
-    return [address]
-
-
-def _port_addresses(port: Port, addresses: Sequence[str], wanted: str | None) -> list[str]:
+def _addresses(end: Port | Service, addresses: Sequence[str], wanted: str | None) -> list[str]:
     """The addresses of an end that come into question. Raises NoAddress, Invalid."""
     if wanted is None:
         return list(addresses)
     address = spelling.address(wanted)
-    is_allowed = str(address) in addresses or any(
-        address in checks.prefix(pair.prefix) for pair in port.address_pairs
-    )
-    if not is_allowed:
+    pairs = end.address_pairs if isinstance(end, Port) else ()
+    if str(address) not in addresses and not any(address in checks.prefix(pair.prefix) for pair in pairs):
         listed = ", ".join(addresses) or "none"
-        raise NoAddress(f"port {port.name!r} does not have {address}", f"choose one that it has: {listed}")
+        raise NoAddress(
+            f"{end.kind} {end.name!r} does not have {address}", f"choose one that it has: {listed}"
+        )
     return [str(address)]
 
 

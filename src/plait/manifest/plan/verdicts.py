@@ -144,14 +144,14 @@ class ProjectJudge:
             )
         return list(parties.values())
 
-    def stand_in(self, name: str, groups: Iterable[str] = (), addresses: Sequence[str] = ()) -> Party:
+    def stand_in(self, name: str, groups: Iterable[str] = ()) -> Party:
         """Return an endpoint without a port: in those of `groups` that exist, and in those that name it."""
         naming = (each for each in self.entities.own(Group) if name in (*each.containers, *each.added))
         ids = {each.id for each in (*naming, *(self.groups[one] for one in groups if one in self.groups))}
         label = name.replace("/", "-")
         label = label if checks.is_name(label) else "container"
         port = Port(id="none", name=label, network="none", mac="02:00:00:00:00:01", groups=tuple(sorted(ids)))
-        return Party(name, [Place(each, port, None) for each in addresses or _UNKNOWN_ADDRESSES])
+        return Party(name, [Place(each, port, None) for each in _UNKNOWN_ADDRESSES])
 
     def within(self, prefix: Span) -> list[Party]:
         """Return a machine outside for each part of a prefix that the rules treat differently."""
