@@ -313,7 +313,7 @@ async def test_an_internal_network_stays_so_whatever_comes_later(cluster: Cluste
     await cluster.intent.networks.create("office", physical="office")
     with pytest.raises(IntentError, match="'db' is internal, so no router can be on it"):
         await cluster.create(h2, network="db", external="office")
-    # An earlier agent made networks that did not know it.
+    # A command has undone it.
     await cluster.intent.networks.set("db", is_internal=False)
     await cluster.catch_up()
     await h1.keep_in(await h1.get(id))

@@ -365,7 +365,7 @@ class DockerNetworks:
         return tuple(sorted({group for docker in former for group in docker.groups}))
 
     async def keep_in(self, docker: DockerNetwork) -> None:
-        """Mark the network of an internal Docker network as internal, which earlier agents did not do.
+        """Mark the network of an internal Docker network as internal, which a command may have undone.
 
         Raises IntentError, StoreError.
         """
