@@ -19,6 +19,7 @@ from plait.model.pool import Controller
 from plait.net.notify import Notifier
 from plait.store.api import Store, StoreReplaced
 from plait.store.open import open_store
+from plait.tasks import closed_after
 
 log = structlog.get_logger("plait.controller")
 
@@ -113,14 +114,12 @@ async def run(options: ControllerOptions) -> bool:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    store = open_store(options.store)
     try:
-        await ControllerProcess(options, store).run(stop)
+        async with closed_after(open_store(options.store)) as store:
+            await ControllerProcess(options, store).run(stop)
     except BaseExceptionGroup as failures:
         if failures.split(StoreReplaced)[1] is not None:
             raise
         log.warning("the store was replaced, beginning anew")
         return True
-    finally:
-        await store.close()
     return False

@@ -58,9 +58,7 @@ from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError, NotGranted
 from plait.model.checks import Invalid
-from plait.model.domains import is_public
 from plait.model.membership import Admission, host_of_user
-from plait.model.mesh import endpoint
 from plait.net import tls_server
 from plait.net.notify import Notifier
 from plait.store import keys
@@ -261,7 +259,7 @@ class Manager:
         return Admitted(
             certificate=signed.decode(),
             authorities=certificates.with_renewals("".join(settings.authorities), own_copies),
-            managers=sorted(map(_preferred_endpoint, voters)),
+            managers=[endpoints[0] for endpoints in voters],
             endpoints=voters,
             path_mtu_bytes=settings.path_mtu_bytes,
             encryption=settings.encryption,
@@ -291,11 +289,6 @@ async def _read_request(reader: asyncio.StreamReader, *, is_member: bool) -> byt
         if end:
             break
     return line
-
-
-def _preferred_endpoint(endpoints: list[str]) -> str:
-    """Return the endpoint for a host that can't choose: IPv4 before IPv6, and public before private."""
-    return min(endpoints, key=lambda server: (server.startswith("["), not is_public(endpoint(server)[0])))
 
 
 def _client_name(writer: asyncio.StreamWriter) -> str:

@@ -34,12 +34,8 @@ async def locate(token: Token) -> Token:
 
     async def answers(address: str) -> bool:
         with suppress(NotAdmitted, ValueError):
-            authorities = certificates.split_bundle(
-                (await join_protocol.ask_unverified(address, token.port)).certificates
-            )
-            return token.authority in (
-                certificates.fingerprint(certificate.encode()) for certificate in authorities
-            )
+            answer = await join_protocol.ask_unverified(address, token.port)
+            return token.authority in certificates.fingerprints(answer.certificates)
         return False
 
     if not token.others:
@@ -113,10 +109,7 @@ def is_of(files: Files, token: Token) -> bool:
 def trusted_by(files: Files) -> tuple[str, ...]:
     """Return the fingerprints of the CAs that this host trusts, or on a manager those that etcd trusts."""
     known = files.etcd_authorities if files.etcd_authorities.exists() else files.authorities
-    return tuple(
-        certificates.fingerprint(certificate.encode())
-        for certificate in certificates.split_bundle(known.read_text())
-    )
+    return certificates.fingerprints(known.read_text())
 
 
 async def ask_manager(files: Files, address: str, question: Question, kind: type[A]) -> A:

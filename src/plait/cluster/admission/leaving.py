@@ -21,6 +21,7 @@ from plait.intent.errors import counted
 from plait.store import keys
 from plait.store.api import Store, StoreDenied, StoreError, StoreUntrusted
 from plait.store.open import open_store
+from plait.tasks import closed_after
 
 
 @dataclass(slots=True)
@@ -116,12 +117,9 @@ class Leaver:
 
     @asynccontextmanager
     async def _open_store(self) -> AsyncIterator[Store]:
-        store = open_store(self.files.read().store)
-        try:
+        async with closed_after(open_store(self.files.read().store)) as store:
             with self._unless_forced():
                 yield store
-        finally:
-            await store.close()
 
     @contextmanager
     def _unless_forced(self) -> Iterator[None]:

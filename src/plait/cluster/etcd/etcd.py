@@ -10,8 +10,8 @@ import re
 import shutil
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 
 from plait.cluster import membership, services
@@ -25,6 +25,7 @@ from plait.store.api import StoreError
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
+from plait.tasks import closed_after
 
 _DEBIANS_DATA = Path("/var/lib/etcd/plait")
 PACKAGED = Path("/usr/lib/plait/etcd")
@@ -277,24 +278,14 @@ def etcdctl(files: Files, arguments: Sequence[str]) -> list[str]:
     ]
 
 
-@asynccontextmanager
-async def administration(files: Files, *endpoints: str) -> AsyncIterator[EtcdAdmin]:
-    """Yield a client for etcd's administration, connected to all managers unless some are named."""
-    admin = EtcdAdmin(endpoints or _servers(files), _tls(files))
-    try:
-        yield admin
-    finally:
-        await admin.close()
+def administration(files: Files, *endpoints: str) -> AbstractAsyncContextManager[EtcdAdmin]:
+    """Lend a client for etcd's administration, connected to all managers unless some are named."""
+    return closed_after(EtcdAdmin(endpoints or _servers(files), _tls(files)))
 
 
-@asynccontextmanager
-async def store(files: Files, *endpoints: str) -> AsyncIterator[EtcdStore]:
-    """Yield the store with an administrator's rights, connected to all managers unless some are named."""
-    store = EtcdStore(endpoints or _servers(files), tls=_tls(files))
-    try:
-        yield store
-    finally:
-        await store.close()
+def store(files: Files, *endpoints: str) -> AbstractAsyncContextManager[EtcdStore]:
+    """Lend the store with an administrator's rights, connected to all managers unless some are named."""
+    return closed_after(EtcdStore(endpoints or _servers(files), tls=_tls(files)))
 
 
 def _servers(files: Files) -> list[str]:

@@ -27,6 +27,7 @@ from plait.net.netlink import device_with_address
 from plait.store.api import Store, StoreDenied, StoreError, StoreUnavailable
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.open import open_store
+from plait.tasks import closed_after
 
 T = TypeVar("T")
 
@@ -275,13 +276,11 @@ def demotion(files: Files, name: str) -> list[Step]:
 async def is_promotion_due(files: Files, secret: str) -> bool:
     """Whether this member joined with that token, and it is a manager token. Raises StoreError."""
     here = files.read()
-    store = open_store(here.store)
     try:
-        return await admission.joined_as_manager(store, here.host, secret)
+        async with closed_after(open_store(here.store)) as store:
+            return await admission.joined_as_manager(store, here.host, secret)
     except StoreDenied:
         raise MachineError("the cluster has deleted this host: run 'plait cluster leave' first") from None
-    finally:
-        await store.close()
 
 
 def resign(files: Files) -> None:

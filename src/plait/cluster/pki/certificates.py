@@ -232,6 +232,11 @@ def fingerprint(certificate: bytes) -> str:
     return base32(hashlib.sha256(_load_certificate(original(certificate)).public_bytes(_DER)).digest())
 
 
+def fingerprints(bundle: str) -> tuple[str, ...]:
+    """Return the `fingerprint` of each certificate. Raises ValueError if the bundle is damaged."""
+    return tuple(fingerprint(certificate.encode()) for certificate in split_bundle(bundle))
+
+
 def common_name(certificate: bytes) -> str:
     names = _load_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(names[0].value) if names else ""

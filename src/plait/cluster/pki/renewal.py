@@ -13,9 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from plait.cluster import options, services, starting
-from plait.cluster.admission import join_protocol, joining, reaching
+from plait.cluster.admission import joining, reaching
 from plait.cluster.admission.join_protocol import (
-    JOIN_PORT,
     Admitted,
     AskForAuthority,
     AskToRenew,
@@ -55,7 +54,7 @@ async def renew(files: Files, now: float) -> None:
     response = await joining.ask_any(files, question, Admitted)
     signing = certificates.split_bundle(response.authorities)[0].encode()
     known = files.authorities.read_text()
-    is_new = _fingerprints(response.authorities) != _fingerprints(known)
+    is_new = certificates.fingerprints(response.authorities) != certificates.fingerprints(known)
     _trust(files, certificates.with_renewals(response.authorities, known))
     # A promotion that was interrupted has left the key, but no etcd.
     if files.is_manager and files.etcd_authorities.exists():
@@ -123,10 +122,6 @@ def _has_expired(authorities: Path, now: float) -> bool:
 def _trust(files: Files, bundle: str) -> None:
     if bundle != files.authorities.read_text():
         write(files.authorities, bundle.encode())
-
-
-def _fingerprints(bundle: str) -> list[str]:
-    return [certificates.fingerprint(authority.encode()) for authority in certificates.split_bundle(bundle)]
 
 
 def usable_signer(files: Files, now: float) -> Identity:
@@ -212,14 +207,7 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
     """Fetch the signing CA's key from the manager that has it. After a failure, the next run retries."""
     for manager in files.read().managers:
         try:
-            response = await join_protocol.ask(
-                manager,
-                JOIN_PORT,
-                AskForAuthority(),
-                Authority,
-                trusted=files.authorities.read_text(),
-                member=files.host,
-            )
+            response = await joining.ask_manager(files, manager, AskForAuthority(), Authority)
         except NotAdmitted:
             continue
         if certificates.is_key_of(response.key.encode(), signing):

@@ -24,8 +24,7 @@ class Term(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, recovery: Recovery, bundle: str) -> "Term":
         """Raises ValueError if the `bundle` of CA certificates is damaged."""
-        present = (certificates.fingerprint(pem.encode()) for pem in certificates.split_bundle(bundle))
-        return cls(recovery, frozenset((*present, *recovery.former_authorities)))
+        return cls(recovery, frozenset((*certificates.fingerprints(bundle), *recovery.former_authorities)))
 
     def is_related_to(self, other: "Term") -> bool:
         """Two hosts that have recovered one cluster at the same time share only a former CA."""
