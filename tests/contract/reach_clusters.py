@@ -59,10 +59,11 @@ class WatchCluster:
         self._open_store = open_store
         self.store = open_store()
         self.fronts: dict[str, FaultyStore] = {}
+        self.refusals: dict[str, Refusals] = {}
 
     def plane(self, host: str, *, grace_s: float = 0) -> WatchReach:
         front, refusals = FaultyStore(self._open_store()), Refusals()
-        self.fronts[host] = front
+        self.fronts[host], self.refusals[host] = front, refusals
 
         def living() -> AsyncGenerator[HostEvent, None]:
             return living_hosts(front, grace_s=grace_s, retry=at_once(), refusals=refusals)

@@ -91,7 +91,7 @@ async def test_a_record_that_cannot_be_understood_is_refused_and_nothing_else_is
     plane = watched.plane("c")
     listener = listen(plane, "n")
     await listener.until_known(endpoint("good", "a"))
-    assert plane.refused == 3
+    assert watched.refusals["c"].count == 3
 
 
 async def test_announcing_what_stands_writes_nothing(watched) -> None:

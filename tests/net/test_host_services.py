@@ -14,6 +14,7 @@ from tests.support.privileges import skip_unless_privileged
 
 from plait.net import namespaces
 from plait.net.host_services import Place, ensure, place_of
+from plait.net.ovsdb import OvsdbConnection
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import KERNEL, SwitchChange, SwitchConfig
 
@@ -127,7 +128,7 @@ def test_the_error_names_a_way_out_when_the_agent_may_not_make_namespaces(host: 
 @asynccontextmanager
 async def connected(switch: Any, device: str | None) -> AsyncIterator[tuple[Vswitch, list[SwitchChange]]]:
     """Connect to a switch; yield it with the changes that it has reported."""
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     changes: list[SwitchChange] = []
 
     async def hear() -> None:

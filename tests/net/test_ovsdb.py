@@ -63,11 +63,11 @@ async def test_wrong_calls_are_refused_in_the_servers_words(connection: OvsdbCon
     with pytest.raises(OvsdbError, match="unknown method"):
         await connection.call("borrow")
     with pytest.raises(OvsdbError, match="no table named Birdge"):
-        await connection.monitor({"Birdge": ["name"]})
+        await connection.monitor({"Birdge": ["name"]}, listener=lambda _: None)
 
 
 async def test_the_replica_shows_what_a_transaction_did_when_it_returns(connection: OvsdbConnection) -> None:
-    replica = await connection.monitor(BRIDGES)
+    replica = await connection.monitor(BRIDGES, listener=lambda _: None)
 
     for number in range(20):
         made, _ = await connection.transact(*new_bridge(f"br-{number}"))
@@ -79,7 +79,7 @@ async def test_sets_and_maps_are_followed_through_many_changes(
     database: Any, connection: OvsdbConnection
 ) -> None:
     database.vsctl("add-br", "br-a")
-    replica = await connection.monitor(BRIDGES)
+    replica = await connection.monitor(BRIDGES, listener=lambda _: None)
     (uuid,) = replica.rows("Bridge")
     steps: list[tuple[str, str, Any]] = [
         ("external_ids", "insert", {"a": "1", "b": "2"}),
@@ -98,27 +98,27 @@ async def test_sets_and_maps_are_followed_through_many_changes(
         assert as_set(row.get("flood_vlans")) == as_set(actual.rows[0]["flood_vlans"])
 
 
-async def test_changes_by_others_arrive_coalesced_by_row(database: Any, connection: OvsdbConnection) -> None:
-    replica = await connection.monitor(BRIDGES)
-    changes = connection.changes()
+async def test_the_listener_gets_the_changes_of_others(database: Any, connection: OvsdbConnection) -> None:
+    seen: list[RowChange] = []
+    replica = await connection.monitor(BRIDGES, listener=seen.extend)
     database.vsctl("add-br", "br-a")
     database.vsctl("set", "bridge", "br-a", "external_ids:k=v")
     # Our own transaction comes back behind all of theirs.
     await connection.transact(mutate("Bridge", [], [("external_ids", "insert", {"ours": "1"})]))
 
-    seen = [change for change in await anext(changes) if change.table == "Bridge"]
+    first, *_, last = (change for change in seen if change.table == "Bridge")
 
     (uuid,) = replica.rows("Bridge")
-    assert seen == [RowChange("Bridge", uuid, None, replica.rows("Bridge")[uuid])]
+    assert (first.uuid, first.old, last.new) == (uuid, None, replica.rows("Bridge")[uuid])
     assert as_map(replica.rows("Bridge")[uuid]["external_ids"]) == {"k": "v", "ours": "1"}
 
 
 async def test_a_killed_server_ends_everything_and_a_new_connection_sees_what_is(database: Any) -> None:
     connection = await OvsdbConnection.connect(database.target)
-    before = await connection.monitor(BRIDGES)
+    before = await connection.monitor(BRIDGES, listener=lambda _: None)
     await connection.transact(*new_bridge("br-a"))
-    changes = connection.changes()
-    await anext(changes)
+    is_lost = asyncio.Event()
+    connection.when_lost(is_lost.set)
     rows = before.rows("Bridge")
     database.signal(signal.SIGSTOP)
     waiting = asyncio.ensure_future(connection.transact(select("Bridge", [], ["name"])))
@@ -128,8 +128,7 @@ async def test_a_killed_server_ends_everything_and_a_new_connection_sees_what_is
 
     with pytest.raises(ConnectionLost, match=r"db\.sock"):
         await waiting
-    with pytest.raises(StopAsyncIteration):
-        await anext(changes)
+    assert is_lost.is_set()
     with pytest.raises(ConnectionLost):
         await connection.transact(select("Bridge", [], ["name"]))
     with pytest.raises(Unreachable):
@@ -140,7 +139,7 @@ async def test_a_killed_server_ends_everything_and_a_new_connection_sees_what_is
     database.start()
     database.vsctl("add-br", "br-b")
     again = await OvsdbConnection.connect(database.target)
-    after = await again.monitor(BRIDGES)
+    after = await again.monitor(BRIDGES, listener=lambda _: None)
     assert {row["name"] for row in after.rows("Bridge").values()} == {"br-a", "br-b"}
     assert rows.keys() < after.rows("Bridge").keys()
     await again.close()
@@ -213,7 +212,7 @@ async def test_a_server_that_sends_nonsense_is_left(garbage: bytes) -> None:
         port = server.sockets[0].getsockname()[1]
         connection = await OvsdbConnection.connect(f"tcp:127.0.0.1:{port}")
         with contextlib.suppress(ConnectionLost):
-            await connection.monitor({"Bridge": ["name"]})
+            await connection.monitor({"Bridge": ["name"]}, listener=lambda _: None)
         assert "not OVSDB" in await connection.wait_lost()
 
 
@@ -222,7 +221,7 @@ async def test_tcp_works_as_unix_sockets_do(start_database: Callable[..., Any], 
 
     connection = await OvsdbConnection.connect(f"tcp:127.0.0.1:{free_port}")
     await connection.transact(*new_bridge("br-a"))
-    replica = await connection.monitor(BRIDGES)
+    replica = await connection.monitor(BRIDGES, listener=lambda _: None)
 
     assert [row["name"] for row in replica.rows("Bridge").values()] == ["br-a"]
     await connection.close()

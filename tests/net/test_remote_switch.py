@@ -30,7 +30,7 @@ Connect = Callable[..., Awaitable[RemoteSwitch]]
 @pytest.fixture
 async def connect(switch: Any) -> AsyncIterator[Connect]:
     """Makes a controller's access with a generation; `is_claimed` is the store's answer to it."""
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     await vswitch.ensure_bridge(SwitchConfig(HOST.bridge, DATAPATH))
     await vswitch.close()
     async with AsyncExitStack() as stack:

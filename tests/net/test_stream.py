@@ -27,7 +27,7 @@ async def test_a_wrong_target_is_named_with_the_right_forms(target: str) -> None
     with pytest.raises(Unreachable, match=r"unix:/path/to/socket, tcp:host:port or ssl:host:port") as error:
         await dial(target)
 
-    assert error.value.target == target
+    assert f"cannot connect to {target}: " in str(error.value)
 
 
 async def test_a_missing_socket_says_what_to_look_at(tmp_path: Path) -> None:

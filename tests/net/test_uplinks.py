@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from plait.net.ovsdb import OvsdbConnection
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import KERNEL, USERSPACE, SwitchChange, SwitchConfig, UplinkPort
 
@@ -37,7 +38,7 @@ def patches(switch: Any) -> dict[str, list[str]]:
 
 @asynccontextmanager
 async def connected(switch: Any, *uplinks: UplinkPort) -> AsyncIterator[tuple[Vswitch, Any]]:
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     try:
         await vswitch.ensure_bridge(config(*uplinks))
         yield vswitch, vswitch.changes()

@@ -16,6 +16,7 @@ from plait.model.tunnels import Tunnel
 from plait.net import links
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import has_kernel_datapath
+from plait.net.ovsdb import OvsdbConnection
 from plait.net.stream import Unreachable
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.stale_taps import plan_stale_taps
@@ -45,7 +46,7 @@ CONFIG = SwitchConfig("br-int", datapath_type=DATAPATH)
 
 @pytest.fixture
 async def vswitch(switch: Any) -> AsyncIterator[Vswitch]:
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     await vswitch.ensure_bridge(CONFIG)
     await vswitch.make_tunnels(TUNNELS)
     yield vswitch
@@ -91,7 +92,7 @@ def commits(switch: Any) -> int:
 
 
 async def test_an_empty_database_becomes_a_bridge_with_tunnels(switch: Any) -> None:
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
 
     info = await vswitch.ensure_bridge(CONFIG)
     await vswitch.make_tunnels(TUNNELS)
@@ -118,7 +119,7 @@ async def test_a_stale_row_is_gone_when_the_bridge_is_ensured_unless_libvirt_has
     for tap in ("vnet0", "vnet1"):
         add_as_libvirt(switch, tap, "52:54:00:00:00:01")
     wait_for(lambda: column(switch, "interface", "vnet1", "ofport") == -1, "the switch misses the taps")
-    async with closed_after(await Vswitch.connect(switch.target)) as late:
+    async with closed_after(await Vswitch.over(await OvsdbConnection.connect(switch.target))) as late:
         outdated = plan_stale_taps(late._index, "br-int")
         switch.ip("tuntap", "add", "vnet1", "mode", "tap")
         switch.ip("link", "set", "vnet1", "address", "fe:54:00:00:00:01", "up")
@@ -136,7 +137,7 @@ async def test_a_row_that_libvirt_has_used_again_stays_while_the_switch_lags(
     """The machine has its former tap name, so the row is unchanged, and still has its former error."""
     add_as_libvirt(switch, "vnet0", "52:54:00:00:00:01")
     wait_for(lambda: column(switch, "interface", "vnet0", "ofport") == -1, "the switch misses the tap")
-    async with closed_after(await Vswitch.connect(switch.target)) as late:
+    async with closed_after(await Vswitch.over(await OvsdbConnection.connect(switch.target))) as late:
         outdated = plan_stale_taps(late._index, "br-int")
         switch.kill_vswitchd()
         switch.ip("tuntap", "add", "vnet0", "mode", "tap")
@@ -153,7 +154,7 @@ async def test_a_row_that_libvirt_has_used_again_stays_while_the_switch_lags(
 
 
 async def test_the_datapath_that_works_here_is_chosen(switch: Any) -> None:
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
 
     info = await vswitch.ensure_bridge(SwitchConfig("br-int"))
 
@@ -166,7 +167,7 @@ async def test_a_kernel_datapath_that_does_not_come_up_is_left_for_the_userspace
     switch: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("plait.net.netlink.has_kernel_datapath", lambda: True)
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     with pytest.raises(SwitchMisconfigured, match=r"datapath system: .*modprobe openvswitch"):
         await vswitch.ensure_bridge(SwitchConfig("br-int", datapath_type="system"))
 
@@ -218,7 +219,7 @@ async def test_ensuring_existing_rows_writes_nothing(switch: Any, vswitch: Vswit
     await until(vswitch.changes(), lambda: "a" in vswitch.attachments())
     before = commits(switch)
 
-    again = await Vswitch.connect(switch.target)
+    again = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     info = await again.ensure_bridge(CONFIG)
     await again.make_tunnels(TUNNELS)
     await again.plug([PlugRequest("a", "va", 1400)])
@@ -350,7 +351,8 @@ async def test_a_device_exchanged_for_one_of_the_same_name_carries_packets(
     await vswitch.close()
     await following
     with switch.endpoint("va", "192.0.2.2/24") as endpoint:  # exchanged while nobody looked
-        again = await Vswitch.connect(switch.target, bridge="br-int")
+        again = await Vswitch.over(await OvsdbConnection.connect(switch.target))
+        await again.ensure_bridge(CONFIG)
         following = asyncio.create_task(follow(again.changes()))
         await asyncio.to_thread(endpoint.ping, "192.0.2.1")
         await again.close()
@@ -433,7 +435,7 @@ async def test_a_deleted_bridge_is_reported_and_made_again(switch: Any, vswitch:
 
 async def test_a_restarted_database_ends_the_changes_and_a_new_connection_sees_the_same(switch: Any) -> None:
     switch.add_veths("va")
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     await vswitch.ensure_bridge(CONFIG)
     await vswitch.plug([PlugRequest("a", "va")])
     changes = vswitch.changes()
@@ -446,10 +448,11 @@ async def test_a_restarted_database_ends_the_changes_and_a_new_connection_sees_t
     assert vswitch.lost_reason is not None
     await vswitch.close()
     with pytest.raises(Unreachable):
-        await Vswitch.connect(switch.target)
+        await Vswitch.over(await OvsdbConnection.connect(switch.target))
 
     switch.start()
-    again = await Vswitch.connect(switch.target, bridge="br-int")
+    again = await Vswitch.over(await OvsdbConnection.connect(switch.target))
+    await again.ensure_bridge(CONFIG)
     changes = again.changes()
     await until(changes, lambda: "a" in again.attachments() and again.bridge() is not None)
     assert await again.ensure_bridge(CONFIG) == again.bridge()
@@ -460,7 +463,7 @@ async def test_a_restarted_database_ends_the_changes_and_a_new_connection_sees_t
 async def test_a_daemon_that_does_not_run_is_reported(switch: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("plait.net.vswitch.connection.SETTLE_TIMEOUT_S", 0.1)
     switch.kill_vswitchd()
-    vswitch = await Vswitch.connect(switch.target)
+    vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
 
     with pytest.raises(SwitchNotResponding, match="is it running"):
         await vswitch.ensure_bridge(CONFIG)

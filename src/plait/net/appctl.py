@@ -19,8 +19,6 @@ class AppctlError(Exception):
 
     def __init__(self, command: str, reason: str) -> None:
         super().__init__(f"{command}: {reason}")
-        self.command = command
-        self.reason = reason
 
 
 def control_socket(rundir: str | Path, daemon: str = "ovs-vswitchd") -> Path:

@@ -92,22 +92,9 @@ def inside(name: str | Path, work: Callable[[], T]) -> T:
     """
     if threading.current_thread() is not threading.main_thread():
         return _visit(name, work)
-    results: list[T] = []
-    errors: list[BaseException] = []
-
-    def in_thread() -> None:
-        try:
-            enter(name)
-            results.append(work())
-        except BaseException as error:
-            errors.append(error)
-
-    thread = threading.Thread(target=in_thread, name=f"in {name}")
-    thread.start()
-    thread.join()
-    if errors:
-        raise errors[0]
-    return results[0]
+    with ThreadPoolExecutor(1, thread_name_prefix=f"in {name}") as thread:
+        thread.submit(enter, name).result()
+        return thread.submit(work).result()
 
 
 def enter(name: str | Path) -> None:

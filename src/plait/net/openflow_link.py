@@ -31,8 +31,6 @@ class SwitchUnavailable(Exception):
 
     def __init__(self, target: str, reason: str) -> None:
         super().__init__(f"no switch at {target}: {reason}")
-        self.target = target
-        self.reason = reason
 
 
 class SwitchRefused(Exception):
@@ -40,7 +38,6 @@ class SwitchRefused(Exception):
 
     def __init__(self, target: str, error: str) -> None:
         super().__init__(f"the switch at {target} refused a request: {error}")
-        self.target = target
         self.error = error
 
 

@@ -1,23 +1,23 @@
 """A connection to an OVSDB server: the session and the replica on an asyncio transport.
 
 The connection has no task of its own: bytes are taken as they come, time by the loop's timer. It does not
-reconnect. When it is lost, every open call raises `ConnectionLost` and `changes()` ends. The owner then makes
+reconnect. When it is lost, every open call raises `ConnectionLost`. The owner then makes
 a new connection (with a `Redial`) and compares.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, assert_never, cast
 
-from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles, attach, hand_over
+from plait.net.stream import TlsFiles, attach, hand_over
 from plait.wire.errors import MalformedMessage
 from plait.wire.ovsdb.operations import Operation, OperationResult, OvsdbError, decode_results, holds
 from plait.wire.ovsdb.replica import Replica, RowChange, Schema, decode_schema
 from plait.wire.ovsdb.session import Notified, OvsdbSession, PeerSilent, Replied
 
 KEEPALIVE_S = 5.0
-_MONITOR = "plait"
+_DATABASE, _MONITOR = "Open_vSwitch", "plait"
 
 Listener = Callable[[Sequence[RowChange]], None]
 
@@ -27,49 +27,38 @@ class ConnectionLost(Exception):
 
     def __init__(self, target: str, reason: str) -> None:
         super().__init__(f"lost the connection to {target}: {reason}")
-        self.target = target
-        self.reason = reason
 
 
 class OvsdbConnection:
-    """Calls, transactions and one monitor on one database of a server."""
+    """Calls, transactions and one monitor on the database of a switch."""
 
-    def __init__(self, link: "_Link", target: str, database: str) -> None:
+    def __init__(self, link: "_Link", target: str) -> None:
         self._link = link
         self._target = target
-        self._database = database
         self._replica: Replica | None = None
-        self._unseen: dict[tuple[str, str], RowChange] = {}
-        self._is_woken = asyncio.Event()
 
     @classmethod
     async def connect(
-        cls,
-        target: str,
-        tls: TlsFiles | None = None,
-        *,
-        database: str = "Open_vSwitch",
-        keepalive_s: float | None = KEEPALIVE_S,
-        timeout_s: float = DIAL_TIMEOUT_S,
+        cls, target: str, tls: TlsFiles | None = None, *, keepalive_s: float | None = KEEPALIVE_S
     ) -> "OvsdbConnection":
         """Connect to `target`. Raises Unreachable.
 
         After `keepalive_s` of silence an echo asks the server, and after as long again the connection is
         lost; None never asks.
         """
-        _, link = await attach(target, lambda: _Link(target, keepalive_s), tls, timeout_s=timeout_s)
-        return cls(link, target, database)
+        _, link = await attach(target, lambda: _Link(target, keepalive_s), tls)
+        return cls(link, target)
 
     @classmethod
     def over(cls, transport: asyncio.Transport, target: str, *, keepalive_s: float) -> "OvsdbConnection":
         """As `connect`, by a connection that the switch at `target` has opened; see `hand_over`."""
         link = _Link(target, keepalive_s)
         hand_over(transport, link)
-        return cls(link, target, "Open_vSwitch")
+        return cls(link, target)
 
     def lent(self) -> "OvsdbConnection":
         """Return this connection for a user whose `close` ends only its monitor."""
-        return _ConnectionProxy(self._link, self._target, self._database)
+        return _ConnectionProxy(self._link, self._target)
 
     @property
     def target(self) -> str:
@@ -97,7 +86,7 @@ class OvsdbConnection:
         ConnectionLost (then it is not known whether the transaction was carried out).
         """
         fenced = operations if self._link.lock is None else (*operations, holds(self._link.lock))
-        raw = await self.call("transact", self._database, *fenced)
+        raw = await self.call("transact", _DATABASE, *fenced)
         try:
             return decode_results(fenced, raw)[: len(operations)]
         except MalformedMessage as error:
@@ -123,25 +112,20 @@ class OvsdbConnection:
             return False
         return True
 
-    async def monitor(
-        self, tables: Mapping[str, Sequence[str]], *, listener: Listener | None = None
-    ) -> Replica:
+    async def monitor(self, tables: Mapping[str, Sequence[str]], *, listener: Listener) -> Replica:
         """Follow these columns of these tables; returns the replica, which from now on is current by itself.
 
-        `listener` is called with every change before anything else sees it, first with the initial rows;
-        without one, the changes after the initial rows come by `changes()`. Once a connection. Raises
-        OvsdbError, ConnectionLost.
+        `listener` is called with every change before anything else sees it, first with the initial rows.
+        Once a connection. Raises OvsdbError, ConnectionLost.
         """
         if self._replica is not None:
             raise RuntimeError("this connection has its monitor already: ask for all tables at once")
-        schema = await self._link.call("get_schema", [self._database], _schema_of)
+        schema = await self._link.call("get_schema", [_DATABASE], _schema_of)
         replica = self._replica = Replica(schema)
 
         def start(reply: Replied) -> Replica:
             # Called in the order of the stream, since updates may come right behind the reply.
-            changes = replica.restart(_result_of("monitor_cond")(reply))
-            if listener is not None:
-                listener(changes)
+            listener(replica.restart(_result_of("monitor_cond")(reply)))
             self._link.on_notified = update
             return replica
 
@@ -150,25 +134,10 @@ class OvsdbConnection:
                 return
             changes = replica.apply(notified.params[1])
             if changes:
-                (listener or self._remember)(changes)
+                listener(changes)
 
         requests = {table: [{"columns": list(columns)}] for table, columns in tables.items()}
-        return await self._link.call("monitor_cond", [self._database, _MONITOR, requests], start)
-
-    async def changes(self) -> AsyncIterator[tuple[RowChange, ...]]:
-        """Yield the changes since the last step, one for each row, until the connection ends.
-
-        For one reader. Needs a monitor without a listener.
-        """
-        self.when_lost(self._is_woken.set)
-        while True:
-            await self._is_woken.wait()
-            self._is_woken.clear()
-            changes, self._unseen = tuple(self._unseen.values()), {}
-            if changes:
-                yield changes
-            if self.lost_reason is not None:
-                return
+        return await self._link.call("monitor_cond", [_DATABASE, _MONITOR, requests], start)
 
     def when_lost(self, callback: Callable[[], None]) -> None:
         """Call back once when the connection ends; at once if it has."""
@@ -182,17 +151,6 @@ class OvsdbConnection:
         """Close the connection and wait until it is closed."""
         self._link.close()
         await self._link.ended.wait()
-
-    def _remember(self, changes: Sequence[RowChange]) -> None:
-        for change in changes:
-            key = change.table, change.uuid
-            earlier = self._unseen.get(key)
-            old = change.old if earlier is None else earlier.old
-            if old is None and change.new is None:  # added and removed between two steps
-                self._unseen.pop(key, None)
-            else:
-                self._unseen[key] = RowChange(change.table, change.uuid, old, change.new)
-        self._is_woken.set()
 
 
 class _ConnectionProxy(OvsdbConnection):

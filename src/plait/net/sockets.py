@@ -39,6 +39,12 @@ def bound(protocol: str, address: str, number: int) -> socket.socket:
     return made
 
 
+def is_connected(connecting: socket.socket) -> bool:
+    with suppress(OSError):
+        return bool(connecting.getpeername())
+    return False
+
+
 def refusal(protocol: str, number: int, code: int, address: str = "") -> tuple[str, str]:
     """Return the reason and the remedy for a port that can't be bound at `address`, by the error's number."""
     if code == errno.EADDRINUSE:

@@ -1,16 +1,13 @@
-"""The source address that the kernel chooses for a destination, and changes of this host's addresses."""
+"""The source address that the kernel chooses for a destination."""
 
 import socket
 from contextlib import suppress
 from ipaddress import ip_address
 
-from plait.net.netlink_messages import join
-
 ANY_HOST = ("192.0.2.1", "2001:db8::1")
 """Destinations that only a default route matches (RFC 5737, RFC 3849)."""
 
 _DISCARD_PORT = 9
-_OF_ADDRESSES = 5, 9  # RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV6_IFADDR: rtnetlink(7)
 
 
 def source_towards(host: str) -> str | None:
@@ -24,8 +21,3 @@ def source_towards(host: str) -> str | None:
             if not ip_address(own).is_loopback:
                 return own
     return None
-
-
-def subscribe() -> socket.socket:
-    """Return a socket that receives a message when an address is added or removed. Raises OSError."""
-    return join(socket.NETLINK_ROUTE, *_OF_ADDRESSES)

@@ -27,7 +27,6 @@ class Unreachable(Exception):
 
     def __init__(self, target: str, reason: str) -> None:
         super().__init__(f"cannot connect to {target}: {reason}")
-        self.target = target
         self.reason = reason
 
 

@@ -60,7 +60,6 @@ class PeerState(msgspec.Struct, frozen=True):
     shook_hands_at: int
     received_bytes: int
     sent_bytes: int
-    keepalive_s: int
     allowed_ips: frozenset[str] = frozenset()
 
 
@@ -213,7 +212,7 @@ def set_endpoints(device: str, endpoints: Mapping[str, str]) -> None:
 
 def _states(lines: Iterable[str]) -> Iterator[tuple[str, PeerState]]:
     for line in lines:
-        key, _, endpoint, allowed, shook_hands_at, received, sent, keepalive = line.split("\t")
+        key, _, endpoint, allowed, shook_hands_at, received, sent, _ = line.split("\t")
         yield (
             key,
             PeerState(
@@ -222,7 +221,6 @@ def _states(lines: Iterable[str]) -> Iterator[tuple[str, PeerState]]:
                 shook_hands_at=int(shook_hands_at),
                 received_bytes=int(received),
                 sent_bytes=int(sent),
-                keepalive_s=0 if keepalive == "off" else int(keepalive),
                 allowed_ips=frozenset(allowed.split(",")) - {"(none)"},
             ),
         )

@@ -84,11 +84,6 @@ class WatchReach:
         self._layout: _Layout = _by_network
 
     @property
-    def refused(self) -> int:
-        """How many stored records could not be understood so far."""
-        return self._refusals.count
-
-    @property
     def problem(self) -> str | None:
         """The reason why no new events arrive at present; None while all is well."""
         return self._problem

@@ -76,8 +76,7 @@ class IntentFeed(Part):
         self._unplugged = (host_uplink.PHYSICAL,) if can_have_host_uplink else ()
         self._physicals = physicals
         self._joined: frozenset[str] = frozenset()
-        self._decoder = ReportingDecoder(engine.faults)
-        self._loader = ViewLoader(engine.view, AGENT_SOURCES, self._decoder)
+        self._loader = ViewLoader(engine.view, AGENT_SOURCES, ReportingDecoder(engine.faults))
         self._follower = PrefixFollower(
             store,
             engine,
@@ -105,11 +104,6 @@ class IntentFeed(Part):
         engine.gate.wait_for(PortsSource.named(engine.view.host), HOSTS)
         if can_have_host_uplink:
             engine.gate.wait_for(ExternalSource.named(""))
-
-    @property
-    def refused(self) -> dict[str, str]:
-        """Records that can't be read, and why."""
-        return self._decoder.refused
 
     def is_group_complete(self, group: str) -> bool:
         """Whether the security group is in the view with all its rules, or is known not to exist."""

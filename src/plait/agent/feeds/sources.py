@@ -37,22 +37,22 @@ _TOGETHER = MAX_COMMIT_OPS // 2
 
 
 class ReportingDecoder(RecordDecoder):
-    """`refused`: the unreadable records in the store, with the reason; `faults` gets them."""
+    """Reports the unreadable records in the store to `faults`, and logs each reason once."""
 
     def __init__(self, faults: Faults) -> None:
         self._faults = faults
-        self.refused: dict[str, str] = {}
+        self._refused: dict[str, str] = {}
 
     def refuse(self, kind: type[Entity], id: str, reason: str) -> None:
         name = f"{kind.kind} {id}"
-        if self.refused.get(name) != reason:
-            self.refused[name] = reason
+        if self._refused.get(name) != reason:
+            self._refused[name] = reason
             log.error("record refused, keeping the former one", record=name, reason=reason)
             self._faults.set(f"record {name}", fault_kinds.REFUSED_RECORD(name=name, reason=reason))
 
     def forget(self, kind: type[Entity], id: str) -> None:
         name = f"{kind.kind} {id}"
-        if self.refused.pop(name, None) is not None:
+        if self._refused.pop(name, None) is not None:
             self._faults.clear(f"record {name}")
 
 

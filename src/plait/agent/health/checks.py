@@ -35,7 +35,6 @@ from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.model import codec, fault_kinds
-from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
 from plait.model.view.indexes import Readers
@@ -44,7 +43,7 @@ from plait.model.view.records import Attachment, Key
 from plait.protocols.health import Course, Finding
 from plait.store import keys
 from plait.store.api import Delete, Item, Put, Store, Write
-from plait.store.reads import readable
+from plait.store.reads import readable, reported
 
 log = structlog.get_logger("plait.health")
 
@@ -340,7 +339,8 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
 
     def _due(self, id: str, record: BackendHealth | None, found: Mapping[str, Item]) -> Write | None:
         verdict_keys = self._depends_on(id)
-        stored = _decode_health(found.get(verdict_keys.health))
+        item = found.get(verdict_keys.health)
+        stored = reported(BackendHealth, verdict_keys.health, item.value if item else None)
         is_ours = verdict_keys.backend in found and (
             verdict_keys.bound in found or _is_address(found[verdict_keys.backend])
         )
@@ -373,11 +373,3 @@ class _Keys(NamedTuple):
 
 def _is_address(item: Item) -> bool:
     return any(backend.port is None for backend in readable(Backend, {"": item}))
-
-
-def _decode_health(item: Item | None) -> BackendHealth | None:
-    """Return the stored record; None if there is none, or if it can't be read."""
-    try:
-        return None if item is None else codec.decode(BackendHealth, item.value)
-    except Invalid:
-        return None

@@ -27,6 +27,7 @@ from plait.model.services import Backend, BackendCheck, BackendHealth, Check, He
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.net.host_services import INNER
+from plait.net.sockets import is_connected
 from plait.protocols.health import Finding
 from plait.wire.errors import MalformedMessage
 from plait.wire.http_status import MAX_STATUS_LINE_BYTES, decode_status, encode_request
@@ -114,7 +115,7 @@ async def ask(probe: HealthProbe, by: socket.socket | None) -> ProbeResult:
         except TimeoutError:
             if probe.check is Check.UDP:
                 return Finding.SILENT, ""
-            if probe.check is Check.TCP and _is_connected(by):
+            if probe.check is Check.TCP and is_connected(by):
                 # It has answered, and the agent was too busy to notice in time.
                 return Finding.GOOD, ""
             return Finding.BAD, f"{probe.at} does not answer within {probe.timeout_s:g} s"
@@ -124,14 +125,6 @@ async def ask(probe: HealthProbe, by: socket.socket | None) -> ProbeResult:
             if error.errno in _OUR_FAULTS:
                 return Finding.UNKNOWN, ""
             return Finding.BAD, f"{probe.at}: {os.strerror(error.errno or 0)}"
-
-
-def _is_connected(connecting: socket.socket) -> bool:
-    try:
-        connecting.getpeername()
-    except OSError:
-        return False
-    return True
 
 
 async def _check_udp(probe: HealthProbe, by: socket.socket) -> ProbeResult:

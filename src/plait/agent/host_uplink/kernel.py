@@ -13,6 +13,7 @@ from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
 from plait.net.isolation import seal
 from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
+from plait.net.netlink import all_addresses
 
 _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
 
@@ -79,7 +80,7 @@ class KernelUplink:
         forwarding.switch_on(desired.forwarded)
         routed = {subnet.prefix for subnet in desired.routed}
         if not is_intact or before is None or _leaves_stale(before, ruleset):
-            own = link.own_addresses() | ruleset.routed_addresses() | (before or ruleset).routed_addresses()
+            own = ruleset.routed_addresses() | (before or ruleset).routed_addresses() | all_addresses()
             conntrack.delete_of_host(partial(ruleset.is_stale, own=own, routed=routed | self._routed))
         self._ruleset, self._routed = ruleset, routed
 

@@ -19,7 +19,7 @@ from plait.agent.part import Part, UnderlayPart
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
-from plait.net import links, programs, source_address
+from plait.net import links, netlink, programs
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
@@ -255,7 +255,7 @@ class OwnAddress(Part):
 
     async def run(self) -> None:
         """Run until the restart."""
-        with source_address.subscribe() as changes:
+        with netlink.subscribe_to_addresses() as changes:
             former: str | None = self._address
             while True:
                 await asyncio.sleep(SETTLES_S)

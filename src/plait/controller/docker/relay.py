@@ -157,14 +157,17 @@ class Relay:
 
 async def _pools(ovsdb: str) -> AsyncGenerator[set[tuple[str, TlsFiles]], None]:
     """Yield the switch's controllers and its TLS files, now and after each change."""
+    wake = asyncio.Event()
     async for reconnect in Reconnect(first_s=0.1, last_s=4.0):
         try:
             async with closed_after(await OvsdbConnection.connect(ovsdb)) as database:
-                replica = await database.monitor(_TABLES)
+                replica = await database.monitor(_TABLES, listener=lambda _: wake.set())
+                database.when_lost(wake.set)
                 reconnect.connected()
-                yield _pool_in(replica)
-                async for _ in database.changes():
+                while database.lost_reason is None:
+                    wake.clear()
                     yield _pool_in(replica)
+                    await wake.wait()
         except (Unreachable, ConnectionLost, OvsdbError) as error:
             if reconnect.is_new(str(error)):
                 log.warning("switch unavailable, trying again", reason=str(error))

@@ -5,7 +5,7 @@ from ipaddress import ip_network
 
 import msgspec
 
-from plait.model.docker import COMPOSE_PROJECT, AddressPool, NetworkDefinition
+from plait.model.docker import AddressPool, NetworkDefinition
 from plait.net.docker.objects import EngineObject
 
 GAP = "plait-gap-"
@@ -63,10 +63,6 @@ class ListedNetwork(EngineObject, frozen=True, kw_only=True):
     has_ipv4: bool = msgspec.field(name="EnableIPv4", default=True)
     has_ipv6: bool = msgspec.field(name="EnableIPv6", default=False)
     ipam: _Ipam = msgspec.field(name="IPAM", default=_Ipam())
-
-    @property
-    def compose_project(self) -> str:
-        return (self.labels or {}).get(COMPOSE_PROJECT, "")
 
     def with_definition(self) -> PresentNetwork:
         has_version = {4: self.has_ipv4, 6: self.has_ipv6}

@@ -22,6 +22,7 @@ from plait.model.topology import host_prefix, span
 from plait.model.view.records import RoutedSubnet
 from plait.net import links, routing, sysctl
 from plait.net.namespaces import batch, output
+from plait.net.netlink import all_addresses
 from plait.net.netlink_messages import attributes, join, messages
 from plait.net.offloads import checksum_offload_off
 from plait.net.routing import Address, DeviceRoute
@@ -175,13 +176,8 @@ def public_addresses() -> tuple[str, ...]:
 
 def link_local_addresses() -> tuple[str, ...]:
     """Return the link-local IPv4 addresses of this host that endpoints may reach. Raises OSError."""
-    found = (each for each in own_addresses() if each.startswith("169.254.") and each not in RESERVED)
+    found = (each for each in all_addresses() if each.startswith("169.254.") and each not in RESERVED)
     return tuple(sorted(found))[:MOST_ADDRESSES]
-
-
-def own_addresses() -> set[str]:
-    """Return all addresses of this host. Raises OSError."""
-    return {each.address for each in routing.addresses()}
 
 
 def subscribe() -> socket.socket:

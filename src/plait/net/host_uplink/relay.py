@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 from plait.net import reexec
 from plait.net.poller import Poller
-from plait.net.sockets import bound
+from plait.net.sockets import bound, is_connected
 
 MOST_SENDERS = 2048
 """The UDP clients that one port remembers. A further one replaces the one that was silent for longest."""
@@ -208,7 +208,7 @@ class _TcpClient:
         for end in self._ends:
             end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if _is_connected(upstream):
+        if is_connected(upstream):
             self._begin()
         else:
             held.poller.watch(upstream, self._begin, EVENT_WRITE)
@@ -240,12 +240,6 @@ class _TcpClient:
             return
         for end, events in awaited.items():
             self.held.poller.watch(end, self._copy, events)
-
-
-def _is_connected(upstream: socket.socket) -> bool:
-    with suppress(OSError):
-        return bool(upstream.getpeername())
-    return False
 
 
 def _copy_chunk(source: socket.socket, sink: socket.socket) -> tuple[socket.socket, int] | None:

@@ -17,7 +17,6 @@ from plait.model.collectors import Collector
 from plait.model.tunnels import Tunnel
 from plait.net import netlink
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.border import plan_border
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
@@ -70,7 +69,7 @@ _RACES = ("constraint violation", "timed out")
 
 
 class Vswitch:
-    """One bridge of one Open vSwitch, reconciled. Build it by `connect`."""
+    """One bridge of one Open vSwitch, reconciled. Build it by `over`."""
 
     def __init__(
         self, database: OvsdbConnection, port_of: Callable[[str], str], known: KnownPort | None = None
@@ -91,31 +90,14 @@ class Vswitch:
         self._waiters: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
 
     @classmethod
-    async def connect(
-        cls,
-        db_target: str,
-        tls: TlsFiles | None = None,
-        *,
-        bridge: str | None = None,
-        port_of: Callable[[str], str] = str,
-        timeout_s: float = DIAL_TIMEOUT_S,
-    ) -> "Vswitch":
-        """Connect to the database and read it. `bridge`: look at it without ensuring it first.
-
-        `port_of` returns the id of the port that another program means by an iface-id; see `ask_again`.
-        Raises Unreachable, ConnectionLost, OvsdbError (the database is no Open_vSwitch).
-        """
-        database = await OvsdbConnection.connect(db_target, tls, timeout_s=timeout_s)
-        vswitch = await cls.over(database, port_of=port_of)
-        if bridge is not None:
-            vswitch._report_on(bridge)
-        return vswitch
-
-    @classmethod
     async def over(
         cls, database: OvsdbConnection, *, port_of: Callable[[str], str] = str, known: KnownPort | None = None
     ) -> "Vswitch":
-        """As `connect`, by an open connection, which is closed with the switch or on an error."""
+        """Read the switch by an open connection, which is closed with the switch or on an error.
+
+        `port_of` returns the id of the port that another program means by an iface-id; see `ask_again`.
+        Raises ConnectionLost, OvsdbError (the database is no Open_vSwitch).
+        """
         vswitch = cls(database, port_of, known)
         try:
             await database.monitor(MONITORED, listener=vswitch._take)

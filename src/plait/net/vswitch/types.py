@@ -55,8 +55,6 @@ class UnderlayUnusable(SwitchMisconfigured):
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(Message.quoting(reason, after=f"underlay address {address} can't be used: "))
-        self.address = address
-        self.reason = reason
 
 
 _SHORT = {Transport.VXLAN: "vx", Transport.GENEVE: "gn", Transport.GRE: "gre"}

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from plait.model.entities import Transport
 from plait.model.recent import memo
 from plait.model.route_targets import has_private_target, public_targets
-from plait.model.topology import span
+from plait.model.topology import host_prefix, span
 
 Targets = frozenset[str]
 
@@ -96,7 +96,7 @@ def routed(route: Route) -> PrefixRoute | None:
         return None
     return PrefixRoute(
         rd=route.rd,
-        prefix=address_prefix(route.ip),
+        prefix=host_prefix(route.ip),
         vni=route.router_vni,
         vtep=route.vtep,
         mac=route.router_mac,
@@ -104,11 +104,6 @@ def routed(route: Route) -> PrefixRoute | None:
         encapsulation=route.encapsulation,
         sequence=route.sequence,
     )
-
-
-def address_prefix(ip: str) -> str:
-    """The prefix that is this address alone."""
-    return f"{ip}/{128 if ':' in ip else 32}"
 
 
 class RoutedSubnet(msgspec.Struct, frozen=True, kw_only=True):
@@ -127,7 +122,7 @@ class RoutedSubnet(msgspec.Struct, frozen=True, kw_only=True):
     def prefixes(self, ip: str) -> Iterator[str]:
         """Yield the prefixes to announce because this host has an endpoint with `ip`."""
         if span(self.prefix).covers(span(ip)):
-            yield from (address_prefix(ip), address_prefix(self.gateway))
+            yield from (host_prefix(ip), host_prefix(self.gateway))
             yield from (prefix for next_hop, prefix in self.behind if next_hop == ip)
 
 

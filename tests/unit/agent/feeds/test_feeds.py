@@ -177,11 +177,13 @@ async def test_a_record_that_cannot_be_read_leaves_what_stood_before() -> None:
     async with running(feed.run()):
         await until(lambda: engine.view.get(Port, "p") is not None)
         await store.commit([], [Put(key, b'{"schema":99}')])
-        await until(lambda: bool(feed.refused))
+        await until(lambda: bool(engine.faults.reported))
         assert engine.view.get(Port, "p") == port("p")
-        assert "schema 99" in feed.refused["port p"]
+        (problem,) = engine.faults.reported
+        assert "port p is refused" in problem.text
+        assert "schema 99" in problem.text
         await store.commit([], [Put(key, codec.encode(port("p", security=False)))])
-        await until(lambda: not feed.refused)
+        await until(lambda: not engine.faults.reported)
 
 
 async def test_unmentioned_endpoint_is_removed_once_the_plane_is_in_sync() -> None:

@@ -364,7 +364,9 @@ async def test_a_record_under_the_key_of_another_is_refused() -> None:
     async with running(host.feed.run()):
         await host.settled()
         assert not host.ids(Rule)
-        assert "rule 'r2'" in host.feed.refused["rule r1"]
+        (problem,) = host.engine.faults.reported
+        assert "rule r1 is refused" in problem.text
+        assert "rule 'r2'" in problem.text
         await host.write(port("p"))
         await until(lambda: not host.ids(Group))
-        assert not host.feed.refused
+        assert not host.engine.faults.reported

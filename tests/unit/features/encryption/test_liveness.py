@@ -5,7 +5,7 @@ from plait.net.wireguard import PeerState
 
 
 def peer(received: int, sent: int, *, shook_hands_at: int = 0) -> dict[str, PeerState]:
-    return {"k": PeerState("100.64.0.2", "192.0.2.2:51820", shook_hands_at, received, sent, 0)}
+    return {"k": PeerState("100.64.0.2", "192.0.2.2:51820", shook_hands_at, received, sent)}
 
 
 def watched(*looks: tuple[int, int], every_s: float = 5) -> tuple[PeerLiveness, float]:
