@@ -20,11 +20,10 @@ from plait.wire.internet import (
     ND_NEIGHBOUR_ADVERTISEMENT,
     PROTO_ICMPV6,
 )
-from plait.wire.ip_packet import LINK_HOPS, ethernet_frame, icmpv6_packet, payload_checksum
+from plait.wire.ip_packet import LINK_HOPS, ethernet_frame, icmpv6_packet
+from plait.wire.resolution import Sender, advertisement, arp_packet, encode_question
 from plait.wire.router_advertisement import ALL_NODES, ALL_NODES_MAC
 
-_ARP_BYTES = 28
-_FOR_IPV4 = b"\x00\x01\x08\x00\x06\x04"
 _REPLY = ARP_REPLY.to_bytes(2, "big")
 _ICMP_AT = ETHERNET_HEADER_BYTES + 40
 _ADVERTISEMENT_BYTES = 24
@@ -55,8 +54,7 @@ def encode_announcement(announcement: Announcement) -> bytes:
     mac = bytes.fromhex(announcement.mac.replace(":", ""))
     address = ipaddress.ip_address(announcement.address).packed
     if len(address) == 4:
-        arp = _FOR_IPV4 + b"\0\1" + mac + address + bytes(6) + address
-        return (b"\xff" * 6 + mac + b"\x08\x06" + arp).ljust(60, b"\0")
+        return encode_question(Sender(announcement.mac, announcement.address), announcement.address)
     body = bytes((ND_NEIGHBOUR_ADVERTISEMENT, 0, 0, 0, _OVERRIDE, 0, 0, 0)) + address + b"\x02\x01" + mac
     return ethernet_frame(
         mac, ALL_NODES_MAC, internet.ETH_IPV6, icmpv6_packet(address, ALL_NODES, body, hops=LINK_HOPS)
@@ -65,9 +63,7 @@ def encode_announcement(announcement: Announcement) -> bytes:
 
 def _arp(frame: bytes) -> bytes:
     """Return the ARP request or reply with the same address as sender and target, or the reply to a probe."""
-    arp = frame[ETHERNET_HEADER_BYTES : ETHERNET_HEADER_BYTES + _ARP_BYTES]
-    if len(arp) < _ARP_BYTES or arp[:6] != _FOR_IPV4:
-        raise MalformedMessage("arp", ETHERNET_HEADER_BYTES, "not whole, or not IPv4 on Ethernet")
+    arp = arp_packet(frame)
     sender, address, target = arp[8:14], arp[14:18], arp[24:28]
     is_for_all = address == target or (arp[6:8] == _REPLY and not any(target))
     if sender != frame[6:12] or not is_for_all or not any(address):
@@ -76,15 +72,10 @@ def _arp(frame: bytes) -> bytes:
 
 
 def _advertisement(frame: bytes) -> bytes:
-    """Return the advertisement if it is valid (RFC 4861, 7.1.2), for all nodes and so not solicited."""
-    packet = frame[ETHERNET_HEADER_BYTES:]
-    message = packet[40 : 40 + int.from_bytes(packet[4:6], "big")]
-    if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != LINK_HOPS:
-        raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, "no whole advertisement of this link")
-    if message[:2] != bytes((ND_NEIGHBOUR_ADVERTISEMENT, 0)) or message[4] & _SOLICITED:
-        raise MalformedMessage("icmpv6", _ICMP_AT, f"type {message[0]}, or solicited")
-    if payload_checksum(packet[8:40], PROTO_ICMPV6, message):
-        raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
+    """Return the target of an advertisement that is for all nodes, and so not solicited."""
+    message = advertisement(frame)
+    if message[4] & _SOLICITED:
+        raise MalformedMessage("icmpv6", _ICMP_AT, "it is solicited")
     return message[8:24]
 
 

@@ -63,7 +63,6 @@ class Option(IntEnum):
     DNS_SERVERS = 23
     DOMAIN_LIST = 24
     IA_PD = 25
-    IA_PREFIX = 26
     SNTP_SERVERS = 31
     REFRESH_TIME = 32
     NTP_SERVER = 56

@@ -27,6 +27,7 @@ _FOR_IPV4 = b"\x00\x01\x08\x00\x06\x04"
 _ARP_ASKS = _FOR_IPV4 + ARP_REQUEST.to_bytes(2, "big")
 _IPV6_BYTES = 40
 _ICMP_AT = ETHERNET_HEADER_BYTES + _IPV6_BYTES
+_DESTINATION_AT = ETHERNET_HEADER_BYTES + 24
 _ICMPV6 = bytes((PROTO_ICMPV6,))
 _SOLICITATION_BYTES = _ADVERTISEMENT_BYTES = 24
 _SOURCE_LINK_LAYER, _TARGET_LINK_LAYER = 1, 2
@@ -108,17 +109,23 @@ def decode_answer(frame: bytes) -> ResolvedAddress:
         raise MalformedMessage("frame", len(frame), "too short for Ethernet")
     match int.from_bytes(frame[12:14], "big"):
         case internet.ETH_ARP:
-            return _decode_arp(frame[ETHERNET_HEADER_BYTES : ETHERNET_HEADER_BYTES + _ARP_BYTES])
+            return _decode_arp(arp_packet(frame))
         case internet.ETH_IPV6:
-            return _decode_advertisement(frame[ETHERNET_HEADER_BYTES:])
+            return _decode_advertisement(frame)
         case other:
             raise MalformedMessage("ethertype", 12, f"{other:04x} is neither ARP nor IPv6")
 
 
-def _decode_arp(arp: bytes) -> ResolvedAddress:
-    """Read a reply, or a host's request for its own address (RFC 5227, section 3: both announce)."""
+def arp_packet(frame: bytes) -> bytes:
+    """Return the packet in a frame of ARP. Raises MalformedMessage."""
+    arp = frame[ETHERNET_HEADER_BYTES : ETHERNET_HEADER_BYTES + _ARP_BYTES]
     if len(arp) < _ARP_BYTES or arp[:6] != _FOR_IPV4:
         raise MalformedMessage("arp", ETHERNET_HEADER_BYTES, "not whole, or not IPv4 on Ethernet")
+    return arp
+
+
+def _decode_arp(arp: bytes) -> ResolvedAddress:
+    """Read a reply, or a host's request for its own address (RFC 5227, section 3: both announce)."""
     operation, mac, address, target = int.from_bytes(arp[6:8], "big"), arp[8:14], arp[14:18], arp[24:28]
     if operation != ARP_REPLY and (operation != ARP_REQUEST or address != target):
         raise MalformedMessage("arp operation", ETHERNET_HEADER_BYTES + 6, f"{operation} is no answer")
@@ -128,7 +135,9 @@ def _decode_arp(arp: bytes) -> ResolvedAddress:
     return ResolvedAddress(str(found), _unicast(mac, ETHERNET_HEADER_BYTES + 8), address != target, True)
 
 
-def _decode_advertisement(packet: bytes) -> ResolvedAddress:
+def advertisement(frame: bytes) -> bytes:
+    """Return the neighbour advertisement in a frame of IPv6 (RFC 4861, 7.1.2). Raises MalformedMessage."""
+    packet = frame[ETHERNET_HEADER_BYTES:]
     message = packet[_IPV6_BYTES : _IPV6_BYTES + int.from_bytes(packet[4:6], "big")]
     if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != LINK_HOPS:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, "no whole advertisement of this link")
@@ -136,9 +145,14 @@ def _decode_advertisement(packet: bytes) -> ResolvedAddress:
         raise MalformedMessage("icmpv6", _ICMP_AT, f"type {message[0]}, code {message[1]}")
     if payload_checksum(packet[8:40], PROTO_ICMPV6, message):
         raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
+    return message
+
+
+def _decode_advertisement(frame: bytes) -> ResolvedAddress:
+    message = advertisement(frame)
     is_solicited, target = bool(message[4] & _SOLICITED), ipaddress.IPv6Address(message[8:24])
     # RFC 4861, 7.1.2: the target MUST NOT be multicast, nor an answer to many be solicited.
-    if target.is_multicast or target.is_unspecified or (is_solicited and packet[24] == 0xFF):
+    if target.is_multicast or target.is_unspecified or (is_solicited and frame[_DESTINATION_AT] == 0xFF):
         raise MalformedMessage("icmpv6 target", _ICMP_AT + 8, f"{target}, solicited: {is_solicited}")
     mac = _target_mac(message[_ADVERTISEMENT_BYTES:])
     return ResolvedAddress(str(target), mac, is_solicited, bool(message[4] & _OVERRIDE))

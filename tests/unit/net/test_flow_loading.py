@@ -33,7 +33,7 @@ class Switch:
 
     async def commit(self, mods: list[FlowMod]) -> list[ModError]:
         if self.refusals:
-            return [ModError(self.refusals.pop(), None, "OFPFMFC_TABLE_FULL")]
+            return [ModError(self.refusals.pop(), "OFPFMFC_TABLE_FULL")]
         self.bundles.append([mod.cookie for mod in mods])
         return []
 

@@ -29,13 +29,12 @@ STEPS: Final = 3
 
 
 class ModError(msgspec.Struct, frozen=True):
-    """The switch refused `mod`, which was `mods[index]`; both are None when it refused the bundle as a whole.
+    """The switch refused `mods[index]`; `index` is None when it refused the bundle as a whole.
 
-    `text` is the name of the error, like OFPBAC_BAD_OUT_GROUP, or the reason why `mod` can't be encoded.
+    `text` is the name of the error, like OFPBAC_BAD_OUT_GROUP, or the reason why it can't be encoded.
     """
 
     index: int | None
-    mod: Mod | None
     text: str
 
 
@@ -95,7 +94,7 @@ class Batch:
         for xid, text in sorted(self._errors.items()):
             index = xid - self.handle - 1
             if opened and 0 <= index < len(self._mods):
-                single.append(ModError(index, self._mods[index], text))
+                single.append(ModError(index, text))
             elif index < 0 or index >= len(self._mods):
-                whole.append(ModError(None, None, text))
+                whole.append(ModError(None, text))
         return BatchDone(self.handle, tuple(single or whole[:1]))

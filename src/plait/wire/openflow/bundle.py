@@ -21,20 +21,14 @@ _ADD: Final = Struct("!BBHIIHH")
 
 
 class BundleStep(IntEnum):
-    """OFPBCT_*; OpenFlow 1.4.0, 7.3.9.2."""
+    """OFPBCT_*, those that Plait sends; OpenFlow 1.4.0, 7.3.9.2."""
 
     OPEN_REQUEST = 0
-    OPEN_REPLY = 1
-    CLOSE_REQUEST = 2
-    CLOSE_REPLY = 3
     COMMIT_REQUEST = 4
-    COMMIT_REPLY = 5
-    DISCARD_REQUEST = 6
-    DISCARD_REPLY = 7
 
 
 class BundleControl(msgspec.Struct, frozen=True):
-    """Open, close, commit or discard a bundle, or the answer to that.
+    """Open or commit a bundle, or the answer to that.
 
     0 4 bundle id, 4 2 step, 6 2 flags (OpenFlow 1.4.0, 7.3.9.1).
     """

@@ -21,7 +21,7 @@ LONGEST_BYTES: Final = 0xFFFF
 
 
 class MessageType(IntEnum):
-    """OFPT_*; OpenFlow 1.4.0, 7.1.1."""
+    """OFPT_*, those that Plait sends or that a switch may send it; OpenFlow 1.4.0, 7.1.1."""
 
     HELLO = 0
     ERROR = 1
@@ -30,8 +30,6 @@ class MessageType(IntEnum):
     EXPERIMENTER = 4
     FEATURES_REQUEST = 5
     FEATURES_REPLY = 6
-    GET_CONFIG_REQUEST = 7
-    GET_CONFIG_REPLY = 8
     SET_CONFIG = 9
     PACKET_IN = 10
     FLOW_REMOVED = 11
@@ -39,18 +37,12 @@ class MessageType(IntEnum):
     PACKET_OUT = 13
     FLOW_MOD = 14
     GROUP_MOD = 15
-    PORT_MOD = 16
-    TABLE_MOD = 17
     MULTIPART_REQUEST = 18
     MULTIPART_REPLY = 19
     BARRIER_REQUEST = 20
     BARRIER_REPLY = 21
-    QUEUE_GET_CONFIG_REQUEST = 22
-    QUEUE_GET_CONFIG_REPLY = 23
     ROLE_REQUEST = 24
     ROLE_REPLY = 25
-    GET_ASYNC_REQUEST = 26
-    GET_ASYNC_REPLY = 27
     SET_ASYNC = 28
     METER_MOD = 29
     ROLE_STATUS = 30

@@ -20,7 +20,7 @@ from plait.wire.openflow.layout import PAIR, put_property
 from plait.wire.openflow.nicira import NICIRA
 from plait.wire.openflow.packets import PacketIn
 
-_FEATURES: Final = Struct("!QIBB2xI4x")
+_FEATURES: Final = Struct("!Q16x")
 _CONFIG: Final = Struct("!HH")
 _ROLE: Final = Struct("!I4xQ")
 
@@ -69,16 +69,9 @@ class Plain(msgspec.Struct, frozen=True):
 
 
 class Features(msgspec.Struct, frozen=True):
-    """The switch's identity and features.
-
-    0 8 datapath id, 8 4 buffers, 12 1 tables, 13 1 auxiliary id, 16 4 capabilities (OpenFlow 1.4.0, 7.3.1).
-    """
+    """Of the switch's features (OpenFlow 1.4.0, 7.3.1), its identity."""
 
     datapath_id: int
-    n_buffers: int
-    n_tables: int
-    auxiliary_id: int
-    capabilities: int
 
 
 class Fragments(IntEnum):
@@ -154,12 +147,9 @@ class AsyncConfig(msgspec.Struct, frozen=True):
 
 
 class ForeignGroupChange(msgspec.Struct, frozen=True):
-    """Another controller sent this group or meter modification, and it was carried out."""
+    """Another controller has added, changed or deleted the group or meter with this number."""
 
-    is_meter: bool
-    command: int
     number: int
-    data: bytes
 
 
 class MultipartPart(msgspec.Struct, frozen=True):
@@ -237,15 +227,15 @@ def _error(body: bytes) -> Message:
 
 
 def _requestforward(body: bytes) -> Message:
-    _, kind, length, _, command, _, number = _FORWARDED.unpack_from(body)
+    kind, length, number = _FORWARDED.unpack_from(body)
     if kind not in (MessageType.GROUP_MOD, MessageType.METER_MOD) or length != len(body):
         raise MalformedMessage(
             "requestforward", 1, f"a message of type {kind} and {length} bytes in {len(body)}"
         )
-    return ForeignGroupChange(kind == MessageType.METER_MOD, command, number, body)
+    return ForeignGroupChange(number)
 
 
-_FORWARDED: Final = Struct("!BBHIHHI")
+_FORWARDED: Final = Struct("!xBH8xI")
 
 
 def _experimenter(body: bytes) -> Message:

@@ -26,8 +26,8 @@ _FLOW_HEAD_BYTES: Final = 48
 _GROUP: Final = Struct("!HBxI")
 _METER: Final = Struct("!HHI")
 _METER_STATS: Final = Struct("!IH6xIQQII")
-_BAND_STATS: Final = Struct("!QQ")
-_DESC: Final = (256, 256, 256, 32, 256)
+_BAND_STATS: Final = Struct("!Q8x")
+_DESC: Final = Struct("512x256s288x")
 
 
 class MultipartType(IntEnum):
@@ -80,23 +80,18 @@ class MeterConfig(msgspec.Struct, frozen=True):
 
 
 class MeterStats(msgspec.Struct, frozen=True):
-    """Packets and bytes at a meter since it was made or last changed, and those that its bands dropped."""
+    """Packets and bytes at a meter since it was made or last changed, and the packets that it dropped."""
 
     meter_id: int
     n_packets: int
     n_bytes: int
     n_dropped_packets: int
-    n_dropped_bytes: int
 
 
 class SwitchDesc(msgspec.Struct, frozen=True):
-    """The switch's description; 256 bytes each, the serial number 32 (OpenFlow 1.4.0, 7.3.5.1)."""
+    """Of the switch's description (OpenFlow 1.4.0, 7.3.5.1), the name and version of its software."""
 
-    manufacturer: str
-    hardware: str
     software: str
-    serial: str
-    datapath: str
 
 
 def flow_request(
@@ -185,22 +180,17 @@ def decode_meter_stats(body: bytes) -> list[MeterStats]:
         dropped = body[offset + _METER_STATS.size : offset + length]
         if len(dropped) % _BAND_STATS.size:
             raise MalformedMessage("meter", offset, f"{len(dropped)} bytes of bands")
-        bands = list(_BAND_STATS.iter_unpack(dropped))
-        meters.append(
-            MeterStats(
-                number, n_packets, n_bytes, sum(each for each, _ in bands), sum(each for _, each in bands)
-            )
-        )
+        n_dropped = sum(count for (count,) in _BAND_STATS.iter_unpack(dropped))
+        meters.append(MeterStats(number, n_packets, n_bytes, n_dropped))
         offset += length
     return meters
 
 
+@decoder("desc")
 def decode_desc(body: bytes) -> list[SwitchDesc]:
     """The one entry of an answer."""
-    if len(body) < sum(_DESC):
-        raise MalformedMessage("desc", 0, f"{len(body)} bytes, {sum(_DESC)} are needed")
-    ends = [sum(_DESC[: i + 1]) for i in range(len(_DESC))]
-    return [SwitchDesc(*(_text(body[end - size : end]) for end, size in zip(ends, _DESC, strict=True)))]
+    (software,) = _DESC.unpack_from(body)
+    return [SwitchDesc(software.partition(b"\0")[0].decode("utf-8", "replace"))]
 
 
 def _entries(name: str, head: Struct, body: bytes) -> Iterator[tuple[int, int, bytes]]:
@@ -211,10 +201,6 @@ def _entries(name: str, head: Struct, body: bytes) -> Iterator[tuple[int, int, b
         _check_entry(name, offset, length, head.size, len(body))
         yield first, second, body[offset + head.size : offset + length]
         offset += length
-
-
-def _text(data: bytes) -> str:
-    return data.split(b"\0", 1)[0].decode("utf-8", "replace")
 
 
 def _check_entry(name: str, offset: int, length: int, smallest: int, end: int) -> None:

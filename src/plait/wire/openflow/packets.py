@@ -21,7 +21,7 @@ PACKET_IN2_FORMAT: Final = 2
 
 _PACKET, _FULL_LEN, _BUFFER_ID, _TABLE, _COOKIE, _REASON, _METADATA, _USERDATA, _CONTINUATION = range(9)
 
-_PACKET_IN: Final = Struct("!IHBBQ")
+_PACKET_IN: Final = Struct("!4xHBBQ")
 _PACKET_OUT: Final = Struct("!IIH6x")
 EXPERIMENTER: Final = Struct("!II")
 
@@ -41,7 +41,6 @@ class PacketIn(msgspec.Struct, frozen=True, kw_only=True):
     metadata: bytes
     userdata: bytes = b""
     continuation: bytes | None = None
-    buffer_id: int = NO_BUFFER
 
 
 class PacketOut(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,7 +95,7 @@ class SetPacketInFormat(msgspec.Struct, frozen=True):
 @decoder("packet_in")
 def decode_packet_in(body: bytes) -> PacketIn:
     """OFPT_PACKET_IN, which the switch sends until it is asked for the other format."""
-    buffer_id, size_bytes, reason, table, cookie = _PACKET_IN.unpack_from(body)
+    size_bytes, reason, table, cookie = _PACKET_IN.unpack_from(body)
     metadata, offset = take_match(body, _PACKET_IN.size, len(body))
     return PacketIn(
         data=body[offset + 2 :],
@@ -105,7 +104,6 @@ def decode_packet_in(body: bytes) -> PacketIn:
         cookie=cookie,
         reason=reason,
         metadata=metadata,
-        buffer_id=buffer_id,
     )
 
 
@@ -126,7 +124,6 @@ def decode_packet_in2(body: bytes) -> PacketIn:
         metadata=values.get(_METADATA, b""),
         userdata=values.get(_USERDATA, b""),
         continuation=None if continuation is None else continuation[4:],
-        buffer_id=_number(values, _BUFFER_ID, 4, NO_BUFFER),
     )
 
 

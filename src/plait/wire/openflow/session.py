@@ -182,14 +182,7 @@ class Session:
             self._events.append(Lost(reason))
 
     def request(self, message: Request) -> int:
-        """Send a request that gets an `SwitchReply` or a `Refusal`; returns the xid that both carry.
-
-        Raises ValueError for a multipart request whose answer this codec can't read.
-        """
-        if isinstance(message, MultipartRequest) and message.type not in _PART_DECODERS:
-            raise ValueError(
-                f"multipart type {message.type}: its answers can't be read, ask {set(_PART_DECODERS)}"
-            )
+        """Send a request that gets an `SwitchReply` or a `Refusal`; returns the xid that both carry."""
         xid = self._send(message)
         self._pending[xid] = _Pending(message.type if isinstance(message, MultipartRequest) else None)
         return xid

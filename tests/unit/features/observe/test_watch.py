@@ -63,7 +63,7 @@ def test_a_report_counts_the_allowed_packets_that_have_no_sample() -> None:
         for each in (SampleKind.OPENING, SampleKind.STREAM, SampleKind.DATAGRAM)
     ]
     for over in (1, 101):
-        watch.counters.read(View("h1"), observed, {id: MeterStats(id, 0, 0, over, 0) for id in ids})
+        watch.counters.read(View("h1"), observed, {id: MeterStats(id, 0, 0, over) for id in ids})
     report = watch.take_report(Stage.WATCH, "")
     assert report is not None
     assert (report.missed, report.unsampled) == (2 + 1 + 100, 200)

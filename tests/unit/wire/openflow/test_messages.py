@@ -80,7 +80,6 @@ PRINTED: list[tuple[Any, list[str]]] = [
     (Echo(b"abc"), ["OFPT_ECHO_REQUEST (OF1.4) (xid=0x7): 3 bytes of payload"]),
     (Echo(b"", is_reply=True), ["OFPT_ECHO_REPLY (OF1.4) (xid=0x7): 0 bytes of payload"]),
     (Plain(MessageType.FEATURES_REQUEST), ["OFPT_FEATURES_REQUEST"]),
-    (Plain(MessageType.GET_CONFIG_REQUEST), ["OFPT_GET_CONFIG_REQUEST"]),
     (Plain(MessageType.BARRIER_REQUEST), ["OFPT_BARRIER_REQUEST"]),
     (Config(), ["OFPT_SET_CONFIG", "frags=normal miss_send_len=65535"]),
     (Role(RoleKind.MASTER, 9), ["OFPT_ROLE_REQUEST", "role=primary generation_id=9"]),
@@ -201,12 +200,12 @@ RECEIVED: list[tuple[int, bytes, Any]] = [
     (
         MessageType.FEATURES_REPLY,
         bytes.fromhex("0000360724 3cfd46 00000000 fe 00 0000 0000024f 00000000".replace(" ", "")),
-        Features(0x360724_3CFD46, 0, 254, 0, 0x24F),
+        Features(0x360724_3CFD46),
     ),
     (MessageType.ROLE_REPLY, bytes.fromhex("00000002 00000000 0000000000000009"), Role(2, 9)),
     (MessageType.PORT_STATUS, bytes.fromhex("0200000000000000") + PORT, None),
-    (MessageType.REQUESTFORWARD, GROUP.encode(3), ForeignGroupChange(False, 0, 9, GROUP.encode(3))),
-    (MessageType.REQUESTFORWARD, METER.encode(3), ForeignGroupChange(True, 1, 4, METER.encode(3))),
+    (MessageType.REQUESTFORWARD, GROUP.encode(3), ForeignGroupChange(9)),
+    (MessageType.REQUESTFORWARD, METER.encode(3), ForeignGroupChange(4)),
     (MessageType.MULTIPART_REPLY, bytes.fromhex("0001000100000000ab"), MultipartPart(1, True, b"\xab")),
     (MessageType.BUNDLE_CONTROL, bytes.fromhex("0000000500010003"), BundleControl(5, 1)),
     (MessageType.TABLE_STATUS, b"whatever", Other(MessageType.TABLE_STATUS, b"whatever")),
@@ -356,7 +355,7 @@ def test_the_parts_of_answers_are_understood() -> None:
 
 
 def test_meter_statistics_are_decoded() -> None:
-    stats = multipart.MeterStats(1000, 12, 18_000, 5, 7500)
+    stats = multipart.MeterStats(1000, 12, 18_000, 5)
     assert multipart.decode_meter_stats(METER_STATS * 2) == [stats] * 2
 
 

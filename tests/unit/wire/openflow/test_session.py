@@ -12,7 +12,7 @@ from plait.wire.openflow.framing import HEADER, Framer, MessageType, frame
 from plait.wire.openflow.messages import Echo, Hello, decode
 from plait.wire.openflow.mods import FlowCommand, FlowMod, FlushZone, GroupMod, MeterMod
 from plait.wire.openflow.monitor import ForeignFlowChange
-from plait.wire.openflow.multipart import GROUP_REQUEST, MultipartRequest, flow_request
+from plait.wire.openflow.multipart import GROUP_REQUEST, flow_request
 from plait.wire.openflow.session import Lost, Ready, Refusal, Session, State, SwitchReply
 
 FEATURES = bytes.fromhex("0000000000000009 00000000 fe 00 0000 0000024f 00000000".replace(" ", ""))
@@ -146,12 +146,6 @@ def test_a_switch_that_never_greets_is_given_up_without_a_probe() -> None:
     assert "silent for 10 s" in lost.reason
 
 
-def test_a_question_whose_answer_can_not_be_read_is_refused_here() -> None:
-    switch = Switch().greet()
-    with pytest.raises(ValueError, match="multipart type 999"):
-        switch.session.request(MultipartRequest(999))
-
-
 def test_any_message_ends_the_silence() -> None:
     switch = Switch().greet()
     switch.session.tick(10)
@@ -226,7 +220,7 @@ def test_a_refused_message_of_a_bundle_is_named() -> None:
     [done] = switch.session.events()
     assert isinstance(done, BatchDone)
     [error] = done.errors
-    assert (error.index, error.mod, error.text) == (1, MODS[1], "OFPBAC_BAD_OUT_GROUP")
+    assert (error.index, error.text) == (1, "OFPBAC_BAD_OUT_GROUP")
 
 
 def test_an_error_at_commit_names_the_modification_and_not_the_bundle() -> None:
@@ -254,9 +248,7 @@ def test_an_error_of_the_bundle_itself_names_no_modification() -> None:
 
     [done] = switch.session.events()
     assert isinstance(done, BatchDone)
-    assert [(error.index, error.mod, error.text) for error in done.errors] == [
-        (None, None, "OFPBFC_OUT_OF_BUNDLES")
-    ]
+    assert [(error.index, error.text) for error in done.errors] == [(None, "OFPBFC_OUT_OF_BUNDLES")]
 
 
 def test_two_bundles_at_once_keep_their_errors_apart() -> None:

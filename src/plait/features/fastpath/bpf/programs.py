@@ -10,7 +10,6 @@ import struct
 import time
 from collections.abc import Iterator
 from functools import lru_cache
-from pathlib import Path
 
 from plait.features.fastpath.bpf import entries
 from plait.features.fastpath.bpf.entries import (
@@ -47,9 +46,9 @@ def too_old(release: str, oldest: tuple[int, int] = OLDEST_KERNEL) -> str:
 class Programs(WayMaps):
     """Newly loaded programs. An earlier agent's programs keep running until their devices get these."""
 
-    def __init__(self, path: Path = OBJECT) -> None:
+    def __init__(self) -> None:
         try:
-            loaded = BpfObject(path)
+            loaded = BpfObject(OBJECT)
         except OSError as error:
             raise OSError(error.errno, too_old(os.uname().release) or error.strerror or str(error)) from None
         super().__init__(loaded, LEASE_MS)
