@@ -72,7 +72,7 @@ class SelfChecks(Part):
         faults, before = self._engine.faults, set[tuple[str, str]]()
         await asyncio.sleep(CONFIRM_S)  # The agent's start comes first.
         while True:
-            if _has_notices(notices):
+            if netlink.drain(notices):
                 self._listings.clear()
             found = [replace(faults.problem(fault), check=check) for check, fault in await self._examine()]
             rest_s = REST_S + REST_PER_PORT_S * self._engine.view.count(Port)
@@ -95,17 +95,6 @@ class SelfChecks(Part):
         facts.listings = self._listings
         findings = await findings_of(CHECKS, facts)
         return of_options + [(check, finding.fault) for check, finding in findings if not finding.is_advice]
-
-
-def _has_notices(notices: socket.socket) -> bool:
-    """Read all notices, and return whether there were any."""
-    has_any = False
-    while True:
-        try:
-            notices.recv(1)
-        except OSError as error:  # ENOBUFS: there were too many.
-            return has_any or not isinstance(error, BlockingIOError)
-        has_any = True
 
 
 def _identity(problem: Problem) -> tuple[str, str]:

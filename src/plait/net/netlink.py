@@ -124,3 +124,14 @@ def subscribe() -> socket.socket:
 def subscribe_to_addresses() -> socket.socket:
     """Return a socket that gets a notice when a device gains or loses an address. Raises OSError."""
     return join(socket.NETLINK_ROUTE, _V4_ADDRESSES, _V6_ADDRESSES)
+
+
+def drain(notices: socket.socket) -> bool:
+    """Read all notices, and return whether there were any."""
+    has_any = False
+    while True:
+        try:
+            notices.recv(1)
+        except OSError as error:  # ENOBUFS: there were too many.
+            return has_any or not isinstance(error, BlockingIOError)
+        has_any = True

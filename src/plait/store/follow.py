@@ -40,6 +40,11 @@ class Changes(msgspec.Struct, frozen=True):
     revision: Revision
     changes: tuple[Change, ...]
 
+    @property
+    def items(self) -> dict[str, bytes | None]:
+        """The last value of each changed key; None if it was removed."""
+        return {change.key: change.value for change in self.changes}
+
 
 class Unavailable(msgspec.Struct, frozen=True):
     """The store can't be reached; reported once for every outage. `reason` has the cause and the remedy."""

@@ -197,8 +197,7 @@ class PrefixFollower:
                         if store is self._store:
                             self._on_store("")
                         await self._apply_items(source, items, is_full=True)
-                    case Changes(_, changes):
-                        changed = {change.key: change.value for change in changes}
+                    case Changes(items=changed):
                         await self._apply_items(source, changed, is_full=False)
                     case Unavailable() as outage:
                         self._on_store(outage.message)

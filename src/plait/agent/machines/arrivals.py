@@ -14,7 +14,7 @@ Rule 4: a tap moves no port that refuses its MAC, because a clone keeps its orig
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 
 import structlog
 
@@ -28,7 +28,6 @@ from plait.intent.lookup.names import network_of_port
 from plait.intent.ports.port_status import port_statuses
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import NO_INTERFACE, LiveHost, Port, PortState
 from plait.model.faults import Fault
 from plait.model.libvirt import admits
@@ -38,7 +37,7 @@ from plait.net.vswitch.types import Interface
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.store.reads import read_object
+from plait.store.reads import read_object, reported
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.machines")
@@ -89,16 +88,10 @@ class Arrivals(DevicePart):
         prefix = keys.migrating.prefix(self._engine.view.host)
         async with aclosing(follow(self._store, prefix)) as events:
             async for event in events:
-                records: dict[str, bytes | None] = {}
-                if isinstance(event, Full):
-                    records.update(event.items)
-                elif isinstance(event, Changes):
-                    records.update((change.key, change.value) for change in event.changes)
-                for key, value in records.items():
+                for key, value in event.items.items() if isinstance(event, Full | Changes) else ():
                     self._migrating.pop(id := key.removeprefix(prefix), None)
-                    if value is not None:
-                        with suppress(Invalid):  # The port's own host reports the record.
-                            self._migrating[id] = decode(Port, value)
+                    if port := reported(Port, key, value):  # The port's own host reports an unreadable one.
+                        self._migrating[id] = port
                     self._wake.set()
 
     async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:

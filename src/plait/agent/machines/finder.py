@@ -71,15 +71,11 @@ class PortFinder(DevicePart):
         async with aclosing(follow(self._store, keys.mac.prefix())) as events:
             async for event in events:
                 self._is_store_down = isinstance(event, Unavailable)
-                records: dict[str, bytes | None] = {}
                 if isinstance(event, Full):
                     self._claims = claims
-                    records.update(event.items)
-                if isinstance(event, Changes):
-                    records.update((change.key, change.value) for change in event.changes)
-                else:
+                if not isinstance(event, Changes):
                     self._wake.set()
-                for key, owner in records.items():
+                for key, owner in event.items.items() if isinstance(event, Full | Changes) else ():
                     owners = claims.pop(mac := key.rpartition("/")[2], {})
                     owners.pop(key, None)
                     if owner is not None:

@@ -31,13 +31,12 @@ from plait.agent.part import ConnectionPart
 from plait.agent.punts.dispatch import Onward, Punted, reply_actions
 from plait.agent.punts.icmp_errors import answer_with
 from plait.agent.punts.router_advertisements import Send
+from plait.agent.punts.uplink_neighbours import sender_without_address
 from plait.apps.resolve import next_hop_key
 from plait.apps.route import next_hop_actions
-from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.model.addresses import mac_of
 from plait.model.entities import Network, Port
 from plait.model.flooding import REQUESTS, is_switch_port, is_within_pair
 from plait.model.routers import Router, RouterInterface
@@ -226,9 +225,7 @@ def _flooding_sender(view: View, network: Network, interface: RouterInterface) -
     """
     if network.physical is None:
         return Sender(interface.mac, interface.address)
-    mac = mac_of(f"{view.host}/{network.id}")
-    link_local = str(IPv6Address(link_local_number(mac_number(mac))))
-    return Sender(mac, link_local if interface.version == 6 else "0.0.0.0")
+    return sender_without_address(view.host, network.id, interface.version)
 
 
 def _route_requests(view: View) -> Iterator[tuple[bytes, bytes]]:

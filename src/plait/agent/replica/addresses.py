@@ -25,11 +25,11 @@ from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import PortDraft
 from plait.model import addresses, spelling
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
 from plait.model.recent import memo
 from plait.store import keys
+from plait.store.reads import reported
 
 MIN_SPARES = 8
 _SHARE_OF_FREE = 4
@@ -267,14 +267,8 @@ class HeldAddresses:
         for key, pending in self._records.pending.items():
             if pending.value is None and key in stored:
                 value = stored[key]
-                self._removed[value] = decoded[value] if value in decoded else _readable_port(value)
+                self._removed[value] = decoded[value] if value in decoded else reported(Port, key, value)
         return list(filter(None, self._removed.values()))
-
-
-def _readable_port(value: bytes) -> Port | None:
-    with suppress(Invalid):
-        return decode(Port, value)
-    return None
 
 
 def _in_pool(subnet: Subnet, held: set[str]) -> set[str]:

@@ -176,11 +176,9 @@ class Replica(Store):
             try:
                 async with aclosing(follow(self._store, prefix, first=first)) as events:
                     async for event in events:
-                        if isinstance(event, Full):
-                            await self._learn_prefix(prefix, event.revision, event.items, is_full=True)
-                        elif isinstance(event, Changes):
-                            values = {change.key: change.value for change in event.changes}
-                            await self._learn_prefix(prefix, event.revision, values, is_full=False)
+                        if isinstance(event, Full | Changes):
+                            is_full = isinstance(event, Full)
+                            await self._learn_prefix(prefix, event.revision, event.items, is_full=is_full)
                         elif prefix == self._bound:
                             self._set_outage(event.message if isinstance(event, Unavailable) else "")
             except StoreError:

@@ -259,7 +259,7 @@ class OwnAddress(Part):
             former: str | None = self._address
             while True:
                 await asyncio.sleep(SETTLES_S)
-                _drain(changes)
+                netlink.drain(changes)
                 chosen = await asyncio.to_thread(self._choose_address)
                 if chosen == self._address:
                     with suppress(OSError):  # ENOBUFS: there were many changes.
@@ -278,9 +278,3 @@ class OwnAddress(Part):
             return underlay_address(None, self._store)
         except OSError:
             return None
-
-
-def _drain(changes: socket.socket) -> None:
-    with suppress(OSError):
-        while changes.recv(1):
-            pass

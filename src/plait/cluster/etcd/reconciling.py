@@ -26,11 +26,8 @@ async def keep_reconciled(
     async def collect(prefix: str) -> None:
         async with aclosing(follow(store, prefix)) as followed:
             async for event in followed:
-                match event:
-                    case Full(items=items):
-                        dirty.update(items)
-                    case Changes(changes=changes):
-                        dirty.update(change.key for change in changes)
+                if isinstance(event, Full | Changes):
+                    dirty.update(event.items)
                 wake.set()
 
     async with asyncio.TaskGroup() as tasks:

@@ -34,6 +34,7 @@ from plait.store.interest import Interest, Watch
 from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.sqlite.bell import bell_of
 from plait.store.sqlite.file import HISTORY_BYTES, PATIENCE_S, ChangedKeys, SqliteFile, Synchronous
+from plait.tasks import wait_at_most
 
 _T = TypeVar("_T")
 _Args = TypeVarTuple("_Args")
@@ -177,7 +178,7 @@ class SqliteStore(Driver):
             following.set_result(True)
             while True:
                 if not changed.more:
-                    await self._ring_or_expiry(changed.next_expiry_s)
+                    await wait_at_most(self._rung, changed.next_expiry_s)
                 self._rung.clear()
                 after = changed.revision
                 # Reading ends the leases that are due.
@@ -198,11 +199,6 @@ class SqliteStore(Driver):
             self._interest.fail_all(error)
         else:
             following.set_exception(error)
-
-    async def _ring_or_expiry(self, next_expiry_s: float | None) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(next_expiry_s):
-                await self._rung.wait()
 
     def _touch_watches(self, after: Revision, changed: ChangedKeys) -> None:
         if changed.touched is None:
