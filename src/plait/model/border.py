@@ -64,7 +64,7 @@ class BorderReport(Entity, frozen=True, kw_only=True, gc=False):
     """All that one host has learned for one segment, in the store under a lease.
 
     `owners`: each address that several machines have, with the MAC to which the host's flows send it.
-    Older agents, and those with the reach plane `evpn`, report none.
+    Agents with the reach plane `evpn` report none.
     """
 
     kind: ClassVar[str] = "border report"

@@ -24,9 +24,9 @@ from plait.cluster.etcd.key_ranges import is_own
 from plait.features.observe.inquiry import inquire
 from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops, Refusal
 from plait.features.suggest.states import lasting_drops
-from plait.intent import Intent, IntentError
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import host_states, read_host
+from plait.intent.lookup.known_hosts import older_agents
 from plait.model.accepted_problems import object_of
 from plait.model.codec import decode, encode
 from plait.model.entities import Health, LiveHost, Problem
@@ -53,6 +53,7 @@ UNSCREENED_READERS = {
     "features/suggest/agent.py": "It reads its own report.",
     "frontends/engines/label_needs.py": "It reads its own report.",
     "diagnose/connectivity/conduct.py": "A test's reports count whole.",
+    "intent/policy/barriers.py": "A host confirms only its own barriers.",
     "intent/ports/creation.py": "The uplinks decide only about that host's ports.",
     "operations/diagnose/agent_knowledge.py": "It reads an agent's view.",
     "reach/gossip/plane.py": "`view/screening.py` judges the records of all planes.",
@@ -119,14 +120,11 @@ async def test_a_hosts_problem_takes_neither_another_hosts_name_nor_the_room_of_
     assert (object_of(seen), seen.is_news) == ("h2", False)
 
 
-async def test_missing_abilities_refuse_a_request_only_where_the_host_is_granted():
+async def test_missing_abilities_count_only_in_projects_where_the_host_is_granted():
     store = await store_with({keys.host("h2"): encode(LIVE)})
-    await Intent(store).networks.set(BANK.id, enabled=False)
-    await Intent(store, project="other").groups.create("closed", restrict_dns=True)
-    with pytest.raises(IntentError, match="h2"):
-        await Intent(store).networks.set(WEB.id, enabled=False)
-    with pytest.raises(IntentError, match="h2"):
-        await Intent(store).groups.create("closed", restrict_dns=True)
+    assert await older_agents(store, project=WEB.project) == ["h2"]
+    assert await older_agents(store, project="other") == []
+    assert await older_agents(store) == []
 
 
 async def test_a_domain_does_not_open_the_address_of_its_admission():
