@@ -83,13 +83,14 @@ def load_authorities(context: "SSLContext", file: str | Path) -> None:
 
 def load_key_pair(context: "SSLContext", certificate: str | Path, key: str | Path) -> None:
     """Load a certificate and its key into `context`. Raises OSError, which includes `ssl.SSLError`."""
+    pair = None
     while True:
-        pair = read_key_pair(certificate, key)
         try:
             # Without a password OpenSSL would ask the terminal for that of an encrypted key.
             return context.load_cert_chain(certificate, key, password="")
         except OSError as error:
-            if pair == read_key_pair(certificate, key):  # Otherwise a renewal came between OpenSSL's reads.
+            former, pair = pair, read_key_pair(certificate, key)
+            if pair == former:  # Otherwise a renewal may have come between OpenSSL's reads.
                 error.strerror = _pair_problem(*pair, error) or error.strerror
                 raise
 

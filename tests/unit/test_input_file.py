@@ -1,5 +1,6 @@
 """Certificates and keys as users save them, and while a renewal replaces them."""
 
+import os
 import ssl
 from pathlib import Path
 
@@ -52,3 +53,12 @@ def test_a_pair_is_loaded_again_if_a_renewal_comes_between_the_reads_of_openssl(
     assert context.loads == 2
     with pytest.raises(ssl.SSLError, match="the key is not that of the chain's first certificate"):
         load_key_pair(context, *saved(tmp_path, LEAF, pem(CA_KEY)))
+
+
+def test_a_key_may_come_from_a_pipe(tmp_path: Path) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, KEY)
+    os.close(writer)
+    chain, _ = saved(tmp_path, LEAF, KEY)
+    load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), chain, f"/dev/fd/{reader}")
+    os.close(reader)
