@@ -292,7 +292,8 @@ def peer(device: str) -> tuple[int, str, LinkState]:
 def namespace_paths() -> Iterator[tuple[int, Path]]:
     """Yield the id and a path of each namespace that has a name or a process. The ids are those of `peer`."""
     seen = set()
-    for path in (*NAMED.glob("*"), *Path("/proc").glob("[0-9]*/ns/net")):
+    # A pattern that reaches into a process's folder raises ProcessLookupError if the process ends.
+    for path in (*NAMED.glob("*"), *(folder / "ns/net" for folder in Path("/proc").glob("[0-9]*"))):
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         except OSError:
