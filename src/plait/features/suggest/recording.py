@@ -106,8 +106,8 @@ class Recording(msgspec.Struct, kw_only=True):
 def decoded(content: bytes, file: str) -> Recording:
     """Raises Invalid."""
     try:
-        return formats.decode(Recording, document_text(content, "replace").encode(), repr(file))
-    except msgspec.DecodeError as error:
+        return formats.decode(Recording, document_text(content).encode(), repr(file))
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
         problem = f"{file!r} is not a recording ({str(error)[:200]})"
         raise Invalid(problem, "name a file of 'plait suggest --record'") from None
 

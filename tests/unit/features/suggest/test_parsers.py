@@ -98,3 +98,9 @@ async def test_any_expectation_is_refused_or_gets_a_verdict() -> None:
             judged += 1
             assert report["expectations"], text
     assert 20 < judged < 180
+
+
+def test_a_damaged_byte_in_a_name_is_refused() -> None:
+    content = msgspec.json.encode(SHOP).replace(b'"project":"', b'"project":"\xff')
+    with pytest.raises(Invalid, match=r"'file' is not a recording \('utf-8' codec can't decode byte 0xff"):
+        decoded(content, "file")
