@@ -228,3 +228,19 @@ async def test_an_earlier_move_places_no_service_here_that_its_override_file_has
     await note_move(server, "db", "web", placed_in="")
     await server.run("web", "back", labels=of_service("web", files=OVERRIDE_FILE))
     assert (await server.intent.applications.get("shop")).service_named("db").hosts == ("h2",)
+
+
+@on_server
+async def test_a_service_that_ended_with_its_host_is_reported_after_the_reboot(server):
+    await server.docker.add_network("bridge", "172.17.0.0/16")
+    await server.add_network("back", "10.1.0.0/27")
+    await place(server, "h1")
+    db = await server.run("db", "back", labels=of_service("db"))
+    await server.settle(30)
+    server.agent.kill()
+    db.state, db.endpoints = "exited", {}
+    await server.docker.remove_network("bridge")
+    await server.docker.add_network("bridge", "172.17.0.0/16")
+    server.start_agent()
+    await server.settle(30)
+    assert "it ended with Docker or its host" in server.status()

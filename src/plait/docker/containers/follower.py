@@ -113,6 +113,8 @@ class ContainerFollower:
                     self._inspect_later(doubted)
 
     def _judge_again(self) -> None:
+        if not self._inventory.has_started:
+            return  # `_inspect_all` follows. An earlier inspection would hide that Docker has restarted.
         for id in {*self._inventory.running, *self._parts.health.ids}:
             self._inspect_later(id)
         self._queue.repeat_reported()
