@@ -2,17 +2,21 @@
 
 import asyncio
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.unit.docker.server import Server, on_server
 from tests.unit.docker.test_placement import note_move, place
 from tests.unit.frontends.test_identity import API, BUILT, NOTICE, REFUSE, TRUST, compose
 
+from plait.docker.swarm.catalog import SERVICE_ID, Catalog, SwarmService
 from plait.frontends.engines.labels import ContainerSettings, ImageLabel
 from plait.model.docker import IMAGE_NOTES
 from plait.model.entities import Port
 from plait.model.policy import CLOSED
 from plait.model.view.records import Change, SparedPorts
+from plait.store import keys
+from plait.store.api import Put
 
 EVIL = {"plait.groups": "app", "plait.routes": "0.0.0.0/0"}
 
@@ -276,3 +280,19 @@ async def test_the_label_no_data_is_no_right_and_no_problem(server):
 async def note_labels(server: Server, placed_in: str) -> None:
     moved = {"project": "shop", "folder": "/srv/shop", "services": (), "placed_in": placed_in}
     await server.call("moved", moved | {"labels": {"api": EVIL}})
+
+
+@on_server
+async def test_a_task_is_closed_until_the_labels_of_its_service_are_known(server):
+    host = Host(server)
+    await server.intent.groups.create("app")
+    server.docker.new_id = lambda: "n" * 25  # As a swarm's network has.
+    await server.add_network("back", "10.1.0.0/27")
+    del server.docker.new_id
+    task = await server.run("task", "back", labels={SERVICE_ID: "api"})
+    assert host.first["task"] == host.groups(task) == {CLOSED}
+    assert "could read its service's labels" in server.status()
+    catalog = Catalog(id="s1", services={"api": SwarmService(name="api", labels={"plait.groups": "app"})})
+    await server.intent.store.commit((), [Put(keys.swarm_catalog("s1"), msgspec.json.encode(catalog))])
+    await server.settle()
+    assert (host.groups(task), server.status()) == ({"app"}, "ok")
