@@ -19,7 +19,7 @@ from plait.intent.egress import enable_host_uplink
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS
 from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings, host_of_user
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store
 from plait.store.etcd.admin import ROOT, EtcdAdmin
@@ -49,7 +49,7 @@ class Founder:
 
     def steps(self) -> list[Step]:
         managers = [
-            endpoint_text(address, self._port) for address in self.files.read().managers or [self.own.local]
+            socket_text(address, self._port) for address in self.files.read().managers or [self.own.local]
         ]
         named = addresses.as_options(self.own.named, sets_underlay=False)
         return [
@@ -57,7 +57,7 @@ class Founder:
             *starting.before_etcd(self.files, self.own),
             Step("create the cluster's CA and certificates", self._has_keys, self._make_keys),
             Step(
-                f"start etcd with TLS at {endpoint_text(self.own.first, self._port)}",
+                f"start etcd with TLS at {socket_text(self.own.first, self._port)}",
                 lambda: starting.has_etcd(self.files, self.own),
                 self._start_etcd,
             ),

@@ -20,7 +20,7 @@ import structlog
 
 from plait.controller.certificates import caller_of
 from plait.controller.docker.channel import PROTOCOL, Channel
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 from plait.model.pool import AgentlessHost
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
@@ -117,7 +117,7 @@ class HostListener:
     def _answer(self, transport: asyncio.Transport, serve: Serve) -> None:
         tls = transport.get_extra_info("ssl_object")
         host, certificate = caller_of(tls)
-        peer = endpoint_text(*transport.get_extra_info("peername")[:2])
+        peer = socket_text(*transport.get_extra_info("peername")[:2])
         line = self.lines.get(host)
         if line is None or line.certificate != certificate:
             if certificate not in self._refused:

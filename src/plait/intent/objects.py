@@ -8,10 +8,11 @@ import msgspec
 from msgspec import UNSET
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
-from plait.intent.lookup import names
+from plait.intent.lookup import listing, names
 from plait.intent.lookup.names import Named
 from plait.model.entities import ProjectObject
 from plait.store.api import Compare, Revision, Store
+from plait.store.kinds import kind_of
 from plait.store.reads import read_all, with_revisions
 
 Other = TypeVar("Other", bound=ProjectObject)
@@ -73,6 +74,10 @@ class NamedObjects(InProject, Generic[Named]):
             return plan_change(before, after, revision, *conditions)
 
         return await carry_out(self.store, make, f"{self.kind.kind} {ref!r}")
+
+    async def list(self) -> list[Named]:
+        """Return all of the project, by name."""
+        return await listing.things(self.store, self.kind, kind_of(self.kind).prefix, self.project)
 
 
 def given(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -3,7 +3,6 @@
 import binascii
 from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
-from ipaddress import ip_address
 from typing import ClassVar
 
 from plait.model import checks
@@ -158,8 +157,3 @@ def host_address(value: str, what: str = "address") -> str:
     if found.is_unspecified or found.is_multicast or (found.version == 6 and found.is_link_local):
         raise Invalid(f"{what} {value!r} is not the address of a host", "write it like 192.0.2.11")
     return str(found)
-
-
-def endpoint_text(address: str, port: int) -> str:
-    """Return an endpoint as `wg` prints it."""
-    return f"[{address}]:{port}" if ip_address(address).version == 6 else f"{address}:{port}"

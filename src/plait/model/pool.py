@@ -6,7 +6,7 @@ from typing import ClassVar
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_UDP_PORT, Entity
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 
 OPENFLOW_PORT, OVSDB_PORT = 6653, 6640
 """The ports that IANA assigned."""
@@ -111,12 +111,12 @@ class Controller(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def openflow_target(self) -> str:
         """Its address as `ovs-vsctl set-controller` takes it."""
-        return f"ssl:{endpoint_text(self.address, self.openflow_port)}"
+        return f"ssl:{socket_text(self.address, self.openflow_port)}"
 
     @property
     def ovsdb_target(self) -> str:
         """Its address as `ovs-vsctl set-manager` takes it."""
-        return f"ssl:{endpoint_text(self.address, self.ovsdb_port)}"
+        return f"ssl:{socket_text(self.address, self.ovsdb_port)}"
 
 
 class PoolMember(Entity, frozen=True, kw_only=True, gc=False):

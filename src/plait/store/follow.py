@@ -145,6 +145,17 @@ async def follow(
             attempt.succeeded()
 
 
+async def follow_record(store: Store, prefix: str, key: str, take: Callable[[bytes | None], None]) -> None:
+    """Pass the value of one key under `prefix` to `take`, and then each new one; None while it is absent."""
+    async with aclosing(follow(store, prefix)) as events:
+        async for event in events:
+            if isinstance(event, Full):
+                take(event.items.get(key))
+            for change in event.changes if isinstance(event, Changes) else ():
+                if change.key == key:
+                    take(change.value)
+
+
 def difference(known: set[str], snapshot: Snapshot, *, since: Revision) -> tuple[Change, ...]:
     """Return the changes from revision `since`, which had the keys `known`, to `snapshot`; removals first."""
     removed = [Change(key, None) for key in sorted(known - snapshot.items.keys())]

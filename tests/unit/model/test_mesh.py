@@ -3,14 +3,15 @@
 import pytest
 
 from plait.model.checks import Invalid
-from plait.model.mesh import MeshHost, endpoint, endpoint_text
+from plait.model.mesh import MeshHost, endpoint
+from plait.model.messages import socket_text
 
 KEY = "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg="
 
 
 @pytest.mark.parametrize("text", ["192.0.2.11:51820", "[2001:db8::1]:1"])
 def test_an_endpoint_is_read_as_it_is_written(text: str) -> None:
-    assert endpoint_text(*endpoint(text)) == text
+    assert socket_text(*endpoint(text)) == text
 
 
 NO_ENDPOINTS = (

@@ -17,13 +17,17 @@ from typing import ClassVar, Generic, TypeVar
 
 import structlog
 
+from plait.model.codec import encode
+from plait.model.entities import Entity
 from plait.retry import Retry
-from plait.store.api import MAX_COMMIT_OPS, Conflict, Item, Store, StoreError, Write
+from plait.store.api import MAX_COMMIT_OPS, Conflict, Delete, Item, Put, Store, StoreError, Write
+from plait.store.kinds import RecordKind
 from plait.store.reads import as_read, portions
 
 log = structlog.get_logger("plait.report")
 
 R = TypeVar("R")
+E = TypeVar("E", bound=Entity)
 
 
 class OwnRecords(ABC, Generic[R]):
@@ -121,3 +125,27 @@ class OwnRecords(ABC, Generic[R]):
     @abstractmethod
     def _settled(self, id: str, record: R | None, write: Write | None) -> None:
         """Note that the store has the desired record. `write` is what was written for it, if anything."""
+
+
+class OwnReport(OwnRecords[E]):
+    """The writer of a report that a host has once. Its id is the host's name."""
+
+    KIND: ClassVar[RecordKind]
+
+    def __init__(self, store: Store) -> None:
+        super().__init__(store)
+        self._written: dict[str, E | None] = {}
+
+    def _differs(self, id: str, record: E | None) -> bool:
+        return (id, record) not in self._written.items()
+
+    def _depends_on(self, id: str) -> Sequence[str]:
+        return (self.KIND.key(id),)
+
+    def _due(self, id: str, record: E | None, found: Mapping[str, Item]) -> Write | None:
+        if record is None:
+            return Delete(self.KIND.key(id)) if found else None
+        return Put(self.KIND.key(id), encode(record))
+
+    def _settled(self, id: str, record: E | None, write: Write | None) -> None:
+        self._written[id] = record

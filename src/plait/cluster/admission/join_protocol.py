@@ -22,7 +22,7 @@ from plait.cluster.recovery.history import History
 from plait.input_file import load_key_pair
 from plait.model import checks
 from plait.model.membership import Recovery
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 from plait.model.spelling import rounded_time_text
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Snapshot, WrittenSince
 
@@ -279,7 +279,7 @@ async def ask(
 
 
 async def _exchange(address: str, port: int, context: ssl.SSLContext, question: Question, kind: type[A]) -> A:
-    at = endpoint_text(address, port)
+    at = socket_text(address, port)
     writer, limit = None, _MAX_RECORDS_BYTES if kind in (History, Records) else MAX_BYTES
     try:
         async with asyncio.timeout(WITHIN_S):

@@ -15,7 +15,8 @@ from plait.cluster import options
 from plait.cluster.files import Files
 from plait.input_file import load_key_pair
 from plait.model.domains import is_public
-from plait.model.mesh import endpoint, endpoint_text
+from plait.model.mesh import endpoint
+from plait.model.messages import socket_text
 from plait.net import own_addresses
 from plait.net.netlink import all_addresses, device_with_address
 
@@ -60,7 +61,7 @@ async def choose(files: Files, managers: Sequence[Sequence[str]], *, trusted: st
         addresses, port = [endpoint(server)[0] for server in endpoints], endpoint(endpoints[0])[1]
         present = (address for address in files.read().managers if address in addresses)
         guess = next(present, None) or (candidates(addresses) or addresses)[-1]
-        return endpoint_text(await answering(files, endpoints, trusted=trusted) or guess, port)
+        return socket_text(await answering(files, endpoints, trusted=trusted) or guess, port)
 
     return sorted(await asyncio.gather(*map(one_of, managers)))
 

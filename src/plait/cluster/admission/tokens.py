@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from plait.model import checks, formats
 from plait.model.checks import Invalid
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 
 _FORM = re.compile(
     r"(?:(?:sudo)?plaitclusterjoin)?plait-1-([a-z2-7]{52})-([a-z2-7]{26})"
@@ -39,7 +39,7 @@ class Token:
         return self.address, *self.others
 
     def __str__(self) -> str:
-        places = "_".join((endpoint_text(self.address, self.port), *self.others))
+        places = "_".join((socket_text(self.address, self.port), *self.others))
         return f"plait-1-{self.authority}-{self.secret}-{places}"
 
 

@@ -19,7 +19,7 @@ from plait.cluster.files import Files, write
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.membership import ANY_ADDRESS, OWN_DATA, USUAL_PORT, EtcdSettings
 from plait.cluster.services import MachineError
-from plait.model.mesh import endpoint_text
+from plait.model.messages import socket_text
 from plait.net import programs
 from plait.store.api import StoreError
 from plait.store.etcd.admin import EtcdAdmin, Member
@@ -95,7 +95,7 @@ def port(files: Files) -> int:
 
 
 def endpoint(files: Files, address: str = "127.0.0.1") -> str:
-    return endpoint_text(address, port(files))
+    return socket_text(address, port(files))
 
 
 def peer_url(files: Files, address: str) -> str:
@@ -111,7 +111,7 @@ def endpoints(files: Files, own: Addresses) -> list[str]:
 
 
 def url(address: str, port: int) -> str:
-    return f"https://{endpoint_text(address, port)}"
+    return f"https://{socket_text(address, port)}"
 
 
 def service(files: Files) -> str:

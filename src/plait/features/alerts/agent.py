@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import aclosing
 from heapq import nsmallest
 from itertools import takewhile
 
@@ -16,7 +15,7 @@ from plait.model.entities import LiveHost
 from plait.model.fault_kinds import REFUSED_RECORD
 from plait.model.grants import Confinement
 from plait.store import keys
-from plait.store.follow import Changes, Full, follow
+from plait.store.follow import follow_record
 from plait.store.open import open_store
 from plait.store.reads import reported
 from plait.tasks import until_one_ends
@@ -59,7 +58,8 @@ class Alerts(Part):
         """A confined host may not read the URLs, and forgets those that it has."""
         while True:
             if not self._is_confined():
-                await until_one_ends(self._follow_receivers(), self._until_confined(is_confined=True))
+                following = follow_record(self._driver.store, keys.SECRETS, RECEIVERS, self._use)
+                await until_one_ends(following, self._until_confined(is_confined=True))
                 if not self._is_confined():
                     return  # The store was closed.
             self._use(None)
@@ -72,16 +72,6 @@ class Alerts(Part):
         while self._is_confined() != is_confined:
             self._confinement_changed.clear()
             await self._confinement_changed.wait()
-
-    async def _follow_receivers(self) -> None:
-        async with aclosing(follow(self._driver.store, keys.SECRETS)) as events:
-            async for event in events:
-                if isinstance(event, Full):
-                    self._use(event.items.get(RECEIVERS))
-                elif isinstance(event, Changes):
-                    for change in event.changes:
-                        if change.key == RECEIVERS:
-                            self._use(change.value)
 
     def _use(self, value: bytes | None) -> None:
         faults = self._driver.engine.faults

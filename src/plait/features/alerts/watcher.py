@@ -40,7 +40,7 @@ from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, Put, Revision, Store, StoreDenied, StoreError
 from plait.store.certificate_errors import certificate_remedy
-from plait.store.follow import Changes, Full, follow
+from plait.store.follow import follow_record
 from plait.store.reads import Items, as_read, below, read_item, readable, reported
 from plait.tasks import closed_after, until_one_ends, wait_at_most
 
@@ -104,14 +104,7 @@ class Watcher:
 
     async def _follow_acceptances(self) -> None:
         """A manager may shut down right after the announcement of its maintenance, before the next round."""
-        async with aclosing(follow(self._store, keys.ACCEPTANCES)) as events:
-            async for event in events:
-                if isinstance(event, Full):
-                    self._note_acceptances(event.items.get(keys.ACCEPTED_PROBLEMS))
-                elif isinstance(event, Changes):
-                    for change in event.changes:
-                        if change.key == keys.ACCEPTED_PROBLEMS:
-                            self._note_acceptances(change.value)
+        await follow_record(self._store, keys.ACCEPTANCES, keys.ACCEPTED_PROBLEMS, self._note_acceptances)
 
     def _note_acceptances(self, value: bytes | None) -> None:
         accepted = reported(AcceptedProblems, keys.ACCEPTED_PROBLEMS, value)

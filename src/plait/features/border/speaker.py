@@ -191,8 +191,8 @@ class Speaker:
                 match event:
                     case Full(_, items):
                         self._take_networks(dict.fromkeys(self._stored_networks) | dict(items))
-                    case Changes(_, changes):
-                        self._take_networks({change.key: change.value for change in changes})
+                    case Changes(items=changed):
+                        self._take_networks(changed)
 
     def _take_networks(self, records: Mapping[str, bytes | None]) -> None:
         for key, value in records.items():

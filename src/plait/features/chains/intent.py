@@ -23,7 +23,7 @@ from plait.features.chains.model import (
     OnFailure,
     PortRange,
 )
-from plait.features.chains.records import CHAIN, FUNCTION, function_changed, health_prefix, positions_prefix
+from plait.features.chains.records import function_changed, health_prefix, positions_prefix
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -34,7 +34,7 @@ from plait.intent.commit.transactions import (
     remove_all,
 )
 from plait.intent.errors import IntentError, InUse, Taken
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects
 from plait.model.checks import Invalid
@@ -73,10 +73,6 @@ class Functions(NamedObjects[Function]):
             return plan_creation(function, *unchanged)
 
         return await carry_out(self.store, make, f"function {name!r}")
-
-    async def list(self) -> list[Function]:
-        """All of the project, by name."""
-        return await listing.things(self.store, Function, FUNCTION.prefix, self.project)
 
     async def set(
         self,
@@ -284,10 +280,6 @@ class Chains(NamedObjects[Chain]):
             return await self._plan(None, chain, plan_creation(chain))
 
         return (await carry_out(self.store, make, f"chain {name!r}"))[0]
-
-    async def list(self) -> list[Chain]:
-        """All of the project, by name."""
-        return await listing.things(self.store, Chain, CHAIN.prefix, self.project)
 
     async def set(self, ref: str, *, name: str | None = None, **course: Unpack[ChainSettings]) -> Chain:
         """Change the given fields; a list replaces the whole old list. Raises as `create`."""

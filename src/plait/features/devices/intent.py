@@ -33,7 +33,7 @@ from plait.intent.commit.transactions import (
     updated,
 )
 from plait.intent.errors import IntentError, NotFound, Taken
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts, refuse_confined
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import uses_of
@@ -112,10 +112,6 @@ class Devices(NamedObjects[Device]):
         except (IntentError, Invalid):
             await self.delete(device.id)
             raise
-
-    async def list(self) -> list[Device]:
-        """All of the project, by name."""
-        return await listing.things(self.store, Device, DEVICE.prefix, self.project)
 
     async def set(
         self,

@@ -8,47 +8,34 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.part import Part
-from plait.agent.report.own_records import OwnRecords
+from plait.agent.report.own_records import OwnReport
 from plait.features.devices.model import Device, DeviceHost
 from plait.features.devices.records import REPORT
 from plait.intent import IntentError
 from plait.model.checks import Invalid
-from plait.model.codec import encode
 from plait.model.entities import Port
-from plait.store.api import Delete, Item, Put, Store, StoreError, Write
+from plait.store.api import Item, Store, StoreError, Write
 from plait.store.reads import readable
 
 log = structlog.get_logger("plait.devices")
 
 
-class HostReport(OwnRecords[DeviceHost]):
+class HostReport(OwnReport[DeviceHost]):
     """The writer of the host's report, by the host's name."""
 
     WHAT = "the report of devices"
-
-    def __init__(self, store: Store) -> None:
-        super().__init__(store)
-        self._written: dict[str, DeviceHost | None] = {}
-
-    def _differs(self, id: str, record: DeviceHost | None) -> bool:
-        return id not in self._written or record != self._written[id]
-
-    def _depends_on(self, id: str) -> Sequence[str]:
-        return (REPORT.key(id),)
+    KIND = REPORT
 
     def _due(self, id: str, record: DeviceHost | None, found: Mapping[str, Item]) -> Write | None:
         """Keep the stored time of a handshake that WireGuard has forgotten, as it does at a boot."""
         if record is None:
-            return Delete(REPORT.key(id)) if found else None
+            return super()._due(id, None, found)
         stored = next(readable(DeviceHost, found), None)
         earlier = {} if stored is None else stored.handshakes
         merged = replace(
             record, handshakes={id: at or earlier.get(id, 0) for id, at in record.handshakes.items()}
         )
-        return None if merged == stored else Put(REPORT.key(id), encode(merged))
-
-    def _settled(self, id: str, record: DeviceHost | None, write: Write | None) -> None:
-        self._written[id] = record
+        return None if merged == stored else super()._due(id, merged, found)
 
 
 class PortChanges(Part):

@@ -26,7 +26,8 @@ from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import MEET, RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
-from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
+from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
+from plait.model.messages import socket_text
 from plait.net import programs, reexec
 from plait.net.process_id import ProcessId
 from plait.net.source_address import source_towards
@@ -207,7 +208,7 @@ class Contacts:
     async def _relay_endpoint(self, relay: str, port: str) -> str | None:
         """Return a port of the relay with this address in the mesh, by the path that works to that host."""
         at = await self._endpoint_of(relay) if port.isdecimal() else None
-        found = endpoint_text(address_of(at), int(port)) if at else ""
+        found = socket_text(address_of(at), int(port)) if at else ""
         return found if _is_endpoint(found) else None
 
     async def _improve(self, found: DeviceState, now: float) -> None:

@@ -30,7 +30,8 @@ from plait.intent.errors import IntentError
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_MTU_BYTES, LiveHost
-from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
+from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost
+from plait.model.messages import socket_text
 from plait.net import own_addresses
 from plait.net.appctl import AppctlError
 from plait.net.files import read_secret, write_secret
@@ -137,7 +138,7 @@ class MeshSettings:
     def endpoints(self) -> tuple[str, ...]:
         """Return this host's present endpoints. Blocks; raises OSError."""
         found = own_addresses.announced(self.outside, self.advertised, discovers=self.discovers)
-        return tuple(endpoint_text(each, self.port) for each in found)
+        return tuple(socket_text(each, self.port) for each in found)
 
     @property
     def key_file(self) -> Path:

@@ -491,8 +491,8 @@ class Mesh(UnderlayPart):
                             for name in (*self._identities.records, self._here.name)
                         }
                         self._take({**gone, **items})
-                    case Changes(_, changes):
-                        self._take({change.key: change.value for change in changes})
+                    case Changes(items=changed):
+                        self._take(changed)
 
     def _take(self, records: Mapping[str, bytes | None]) -> None:
         for key, value in records.items():
@@ -511,11 +511,8 @@ class Mesh(UnderlayPart):
         await self._has_conflict.wait()
         async with aclosing(follow(self._store, keys.ADMITTED)) as followed:
             async for event in followed:
-                match event:
-                    case Full(_, items):
-                        self._take_pins(items)
-                    case Changes(_, changes):
-                        self._take_pins({change.key: change.value for change in changes})
+                if isinstance(event, Full | Changes):
+                    self._take_pins(event.items)
 
     def _take_pins(self, records: Mapping[str, bytes | None]) -> None:
         pins = self._identities.pins = self._identities.pins or {}

@@ -21,7 +21,6 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Callable, Mapping, Set
-from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic, time
@@ -44,7 +43,7 @@ from plait.net.wireguard import DeviceState, Peer
 from plait.reach.refusals import Refusals
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.follow import Changes, Full, follow
+from plait.store.follow import follow_record
 from plait.tasks import until_one_ends, wait_at_most
 
 if TYPE_CHECKING:
@@ -86,20 +85,13 @@ class Rotation:
 
     async def run(self, store: Store, host: str) -> None:
         """Run for ever."""
-        await until_one_ends(self._follow_requests(store, keys.rekey(host)), self._take_rounds())
+        key = keys.rekey(host)
 
-    async def _follow_requests(self, store: Store, key: str) -> None:
-        async with aclosing(follow(store, key)) as followed:
-            async for event in followed:
-                match event:
-                    case Full(_, items):
-                        value = items.get(key)
-                    case Changes(_, [*_, last]):
-                        value = last.value
-                    case _:
-                        continue
-                self._request = self._refusals.decode(KeyRequest, key, value)
-                self._wake.set()
+        def take(value: bytes | None) -> None:
+            self._request = self._refusals.decode(KeyRequest, key, value)
+            self._wake.set()
+
+        await until_one_ends(follow_record(store, key, key, take), self._take_rounds())
 
     async def _take_rounds(self) -> None:
         pause_s = FIRST_PAUSE_S

@@ -6,7 +6,7 @@ Rule 2: a host in the mesh connects only to addresses in the mesh, so no byte tr
 
 import asyncio
 import hmac
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager, closing
 from ipaddress import ip_address
 from typing import Any
@@ -24,10 +24,7 @@ async def answer_requests(
     await driver.engine.gate.opened()
     async with asyncio.TaskGroup() as tasks, aclosing(follow(driver.store, prefix)) as events:
         async for event in events:
-            records: Mapping[str, bytes | None] = event.items if isinstance(event, Full) else {}
-            if isinstance(event, Changes):
-                records = {change.key: change.value for change in event.changes}
-            for key, record in records.items():
+            for key, record in event.items.items() if isinstance(event, Full | Changes) else ():
                 if record is not None:
                     tasks.create_task(answer(key.removeprefix(prefix), record))
 

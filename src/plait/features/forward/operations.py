@@ -12,6 +12,7 @@ from plait.cli import interrupts
 from plait.cli.commands import local_command
 from plait.cli.session import Session
 from plait.features.forward.spec import ForwardSpec, parse
+from plait.model.messages import socket_text
 from plait.operations.parameters import Written
 from plait.operations.results import Result
 
@@ -102,5 +103,4 @@ def _connector(session: Session, stack: AsyncExitStack) -> "Connector":
 
 
 def _local(row: ForwardRow) -> str:
-    hosts = (f"[{address}]" if ":" in address else address for address in row["addresses"])
-    return " and ".join(f"{host}:{row['local_port']}" for host in hosts)
+    return " and ".join(socket_text(address, row["local_port"]) for address in row["addresses"])

@@ -32,7 +32,7 @@ from plait.intent.commit.transactions import (
     plan_deletion,
 )
 from plait.intent.errors import Full, InUse, Stale, Taken, counted
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
@@ -73,10 +73,6 @@ class HttpRoutes(NamedObjects[HttpRoute]):
         if found is None or (found[0].project, found[0].name) != (self.project, name):
             raise names.not_found(HttpRoute, self.project, name)
         return found
-
-    async def list(self) -> list[HttpRoute]:
-        """Return all of the project, by name."""
-        return await listing.things(self.store, HttpRoute, ROUTE.prefix, self.project)
 
     async def is_upgraded(self) -> bool:
         """Whether rule 3 is met."""

@@ -10,7 +10,6 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd
-from plait.features.mirrors.records import MIRROR
 from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import (
     Failed,
@@ -21,7 +20,7 @@ from plait.intent.commit.transactions import (
     plan_deletion,
 )
 from plait.intent.errors import Full
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects, given
 from plait.model import collectors
@@ -85,10 +84,6 @@ class Mirrors(NamedObjects[Mirror]):
             return plan_creation(mirror, *await self._capacity(sources | target), writes=choice.cursor())
 
         return await carry_out(self.store, make, f"mirror {name}")
-
-    async def list(self) -> list[Mirror]:
-        """All of the project, by name."""
-        return await listing.things(self.store, Mirror, MIRROR.prefix, self.project)
 
     async def set(
         self,

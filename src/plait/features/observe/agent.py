@@ -103,10 +103,8 @@ class Observations(Part):
         records: dict[str, bytes | None] = {}
         async with aclosing(follow(self._store, keys.OBSERVATIONS)) as events:
             async for event in events:
-                if isinstance(event, Full):
+                if isinstance(event, Full | Changes):
                     records |= event.items
-                elif isinstance(event, Changes):
-                    records |= {change.key: change.value for change in event.changes}
                 records = {key: value for key, value in records.items() if value is not None}
                 asked = (_decoded(key, value) for key, value in records.items() if value is not None)
                 self._ask(() if isinstance(event, Unavailable) else filter(None, asked))

@@ -48,6 +48,13 @@ def _verdict(text: str) -> Verdict:
 
 
 _PORT_NAMES = names_of("port")
+duration_option = click.option(
+    "--for",
+    "duration_s",
+    type=SECONDS,
+    metavar="TIME",
+    help=f"End after this time [default: {USUAL_S:g}s; never with --follow].",
+)
 
 
 @operation(
@@ -92,13 +99,7 @@ _PORT_NAMES = names_of("port")
     is_flag=True,
     help="Keep running until Ctrl-C. JSON output has one object on each line.",
 )
-@click.option(
-    "--for",
-    "duration_s",
-    type=SECONDS,
-    metavar="TIME",
-    help=f"End after this time [default: {USUAL_S:g}s; never with --follow].",
-)
+@duration_option
 async def observe(
     context: Context,
     *,

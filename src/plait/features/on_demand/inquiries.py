@@ -149,8 +149,8 @@ class Locations:
                         self._note(place, items)
                         # The watch misses nothing if it begins later, and packets wait for the flows.
                         await self._engine.switch_idle()
-                    case Changes(_, changes):
-                        self._note(place, {change.key: change.value for change in changes})
+                    case Changes(items=changed):
+                        self._note(place, changed)
                     case Unavailable():
                         self._followed[place].settled.set()
 

@@ -8,7 +8,7 @@ import click
 
 from plait.api.resource import ApiExtension, P, Resource
 from plait.features.observe.inquiry import Inquiry, NameCache, inquire
-from plait.features.observe.operations import USUAL_S, Observer, lasting_s
+from plait.features.observe.operations import Observer, duration_option, lasting_s
 from plait.features.observe.rows import DropsRow, FlowRow, HostsRow, drops_line, silent_lines
 from plait.features.suggest.edges import fold, is_conclusive
 from plait.features.traffic.annotator import Annotator
@@ -16,7 +16,6 @@ from plait.features.traffic.rows import FlowsRow, MembersRow, NodeFlowRow, Nodes
 from plait.intent.errors import counted, some
 from plait.model.observation import Filter
 from plait.operations.operation import Context, UsageError, operation
-from plait.operations.parameters import SECONDS
 from plait.operations.results import Block, Columns, Result, Table
 from plait.store.open import refuse_missing
 
@@ -33,13 +32,7 @@ _REMEMBERED = 10_000
     is_flag=True,
     help="Print each edge when it appears, until Ctrl-C. JSON output has all flows.",
 )
-@click.option(
-    "--for",
-    "duration_s",
-    type=SECONDS,
-    metavar="TIME",
-    help=f"End after this time [default: {USUAL_S:g}s; never with --follow].",
-)
+@duration_option
 async def traffic(context: Context, *, follows: bool, duration_s: float | None) -> Result[TrafficAnswer]:
     """Show who talks to whom: connections and drops between groups, services and outside names.
 

@@ -93,10 +93,8 @@ class ConnectivityTester(Part):
         records: dict[str, bytes | None] = {}
         async with aclosing(follow(self._site.store, keys.TESTS)) as events:
             async for event in events:
-                if isinstance(event, Full):
+                if isinstance(event, Full | Changes):
                     records |= event.items
-                elif isinstance(event, Changes):
-                    records |= {change.key: change.value for change in event.changes}
                 if isinstance(event, Full) or None in records.values():
                     self._may_have_leftovers.set()
                 records = {key: value for key, value in records.items() if value is not None}

@@ -25,7 +25,7 @@ from plait.intent.commit.transactions import (
     plan_deletion,
 )
 from plait.intent.errors import InUse, NotFound
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
 from plait.model.applications import (
@@ -157,10 +157,6 @@ class Applications(NamedObjects[Application]):
     """The applications of one project."""
 
     kind = Application
-
-    async def list(self) -> list[Application]:
-        """Return all of the project, by name."""
-        return await listing.things(self.store, Application, keys.APPLICATIONS, self.project)
 
     async def named(self, name: str) -> Application | None:
         """Return the application of a Compose project, if it has one. Raises Invalid."""

@@ -20,7 +20,7 @@ from plait.intent.commit.transactions import (
     remove_all,
 )
 from plait.intent.errors import InUse, NotFound
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.objects import NamedObjects
 from plait.intent.policy.groups import group_called
 from plait.model import checks
@@ -58,10 +58,6 @@ class AddressGroups(NamedObjects[AddressGroup]):
         prefixes = [checks.prefix(each.prefix) for each in entries]
         ordered = sorted(prefixes, key=lambda each: (each.version, int(each.network_address), each.prefixlen))
         return [str(each) for each in ordered]
-
-    async def list(self) -> list[AddressGroup]:
-        """All of the project, by name."""
-        return await listing.things(self.store, AddressGroup, keys.ADDRESS_GROUPS, self.project)
 
     async def set(
         self, ref: str, *, name: str | UnsetType = UNSET, title: str | UnsetType = UNSET

@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, remove_all
 from plait.intent.errors import InUse, some
-from plait.intent.lookup import listing, names
+from plait.intent.lookup import names
 from plait.intent.lookup.names import qualified_name
 from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.intent.objects import NamedObjects
@@ -54,10 +54,6 @@ class Routers(NamedObjects[Router]):
         if state is None:
             raise names.not_found(Router, self.project, ref)
         return state
-
-    async def list(self) -> list[Router]:
-        """All of the project, by name."""
-        return await listing.things(self.store, Router, keys.ROUTERS, self.project)
 
     async def set(
         self,

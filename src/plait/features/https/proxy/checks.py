@@ -7,23 +7,21 @@ Only a new or failing route gets a request, because more would fill the applicat
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from time import monotonic
 
-from plait.agent.report.own_records import OwnRecords
+from plait.agent.report.own_records import OwnReport
 from plait.features.https.faults import BACKEND_NO_HTTP, BACKEND_NO_TLS, BACKEND_SILENT
 from plait.features.https.model import BackendProtocol, ProxyReport
 from plait.features.https.proxy.sites import Probe
 from plait.features.https.records import REPORT
 from plait.features.https.syntax import split_name
-from plait.model.codec import encode
 from plait.model.faults import Fault
 from plait.net import namespaces
 from plait.net.threads import to_its_end
-from plait.store.api import Delete, Item, Put, Store, Write
 from plait.tasks import wait_until
 
 WORKING_S, DOUBTFUL_S, FAILING_S = 15.0, 1.0, 3.0
@@ -110,30 +108,13 @@ async def _speaks_http(client: socket.socket, name: str) -> bool:
     return bool(answer) and b"HTTP/".startswith(answer[:5])
 
 
-class ReportWriter(OwnRecords[ProxyReport]):
+class ReportWriter(OwnReport[ProxyReport]):
     """The writer of the proxy's report, by the host's name."""
 
     WHAT = "the report of the proxy"
-
-    def __init__(self, store: Store) -> None:
-        super().__init__(store)
-        self._written: dict[str, ProxyReport | None] = {}
+    KIND = REPORT
 
     def allow_writes(self, is_allowed: bool) -> None:
         """A restored store lacks the report."""
         self._written.clear()
         super().allow_writes(is_allowed)
-
-    def _differs(self, id: str, record: ProxyReport | None) -> bool:
-        return (id, record) not in self._written.items()
-
-    def _depends_on(self, id: str) -> Sequence[str]:
-        return (REPORT.key(id),)
-
-    def _due(self, id: str, record: ProxyReport | None, found: Mapping[str, Item]) -> Write | None:
-        if record is None:
-            return Delete(REPORT.key(id)) if found else None
-        return Put(REPORT.key(id), encode(record))
-
-    def _settled(self, id: str, record: ProxyReport | None, write: Write | None) -> None:
-        self._written[id] = record
