@@ -55,7 +55,7 @@ class Inspection(Part):
         self._driver = driver
         self._engine = driver.engine
         self._switch = driver.switch
-        if driver.rundir is not None:
+        if driver.has_agent:
             self.subparts = (WithoutStore(driver),)
 
     def handlers(self) -> Mapping[str, Handler]:

@@ -217,7 +217,7 @@ class HostBorder(Part):
 
 def parts(driver: Driver) -> Iterator[Part]:
     """A controller has none, because it can't run GoBGP on its hosts."""
-    if driver.rundir is not None:
+    if driver.has_agent:
         yield HostBorder(driver)
         yield BorderPort(driver.engine, driver.vtep, driver.config)
         yield BorderReports(driver.engine, driver.store)

@@ -197,7 +197,7 @@ class DeviceServer(DevicePart):
 
 def parts(driver: Driver) -> Iterator[Part]:
     """Yield the server, unless the switch is on another machine."""
-    if driver.rundir is not None:
+    if driver.has_agent:
         driver.engine.change([Change(ServesDevices, "", ServesDevices())])
         yield DeviceServer(driver)
 

@@ -51,10 +51,10 @@ class Dns(Part):
         ask = NameLookups(engine, inquiries).answer
         self.hooks = NameHooks()
         self._engine = engine
-        self._is_local = driver.rundir is not None
+        self._is_local = driver.has_agent
         self._socket = socket_of(config)
         self.resolver: ResolverSupervisor | InProcessResolver | None = None
-        if driver.rundir is None:
+        if not driver.has_agent:
             self.resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask, self.hooks)
         elif services is not None and config.dns:
             self.resolver = ResolverSupervisor(

@@ -27,7 +27,7 @@ class OwnAddressFollower(Part):
         self._driver, self._view = driver, driver.engine.view
         self._on_change = on_change
         self._local: frozenset[str] = frozenset()
-        self._is_local_stale = driver.rundir is not None
+        self._is_local_stale = driver.has_agent
         self._of_groups: dict[str, OwnAddresses] = {}
         self._checked: dict[str, OwnAddresses] = {}
         """The sets that all learned addresses of each group were checked against."""
@@ -49,8 +49,8 @@ class OwnAddressFollower(Part):
     async def run(self) -> None:
         """Run for ever."""
         reported: frozenset[str] | None = None
-        with notices({} if self._driver.rundir is None else {subscribe_to_addresses: self._notice}):
-            self._is_local_stale = self._driver.rundir is not None
+        with notices({subscribe_to_addresses: self._notice} if self._driver.has_agent else {}):
+            self._is_local_stale = self._driver.has_agent
             while True:
                 self._wake.clear()
                 if not self.are_known():

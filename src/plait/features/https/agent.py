@@ -163,5 +163,5 @@ class ProxyCalls(Part):
 
 
 def parts(driver: Driver) -> Iterator[Part]:
-    if driver.rundir is not None:
+    if driver.has_agent:
         yield ProxyCalls(driver)
