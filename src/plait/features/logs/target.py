@@ -22,8 +22,6 @@ from plait.intent.cluster.containers import Scope, read_containers
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, some
 from plait.model import checks
-from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.container_records import ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.messages import Message
@@ -31,6 +29,7 @@ from plait.model.typos import misspelt
 from plait.store import keys
 from plait.store.api import Change, Reader, Store, StoreError
 from plait.store.follow import Changes, Unavailable, follow
+from plait.store.reads import reported
 
 _ID = re.compile(r"[0-9a-f]{4,64}")
 _REST_S = 0.5
@@ -125,9 +124,8 @@ class Selection:
                     await asyncio.sleep(_REST_S)
 
     def _is_wanted(self, change: Change) -> bool:
-        with suppress(Invalid):
-            return change.value is not None and bool(self._among([decode(ContainerRecord, change.value)]))
-        return False
+        record = reported(ContainerRecord, change.key, change.value)
+        return record is not None and bool(self._among([record]))
 
     def _among(self, records: Iterable[ContainerRecord]) -> list[Source]:
         chosen = (

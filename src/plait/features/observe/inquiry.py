@@ -52,7 +52,7 @@ from plait.store import keys, screened
 from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store, StoreDenied
 from plait.store.follow import Changes, Followed, Full
 from plait.store.lease import LeaseKeeper
-from plait.store.reads import read_all, read_below
+from plait.store.reads import read_all, read_below, readable
 
 PATIENCE_S = 8.0
 """The time that a host has to carry out a stage."""
@@ -254,7 +254,8 @@ async def _claim(store: Store, asked: Observation, lease: LeaseId) -> Observatio
     way_out = f"end one; that of a killed command ends within {LEASE_S:g} s"
     while True:
         found = await store.snapshot(keys.OBSERVATIONS)
-        if sum(_project_of(item.value) == asked.project for item in found.items.values()) >= MAX_OF_PROJECT:
+        projects = [each.project for each in readable(Observation, found.items)]
+        if projects.count(asked.project) >= MAX_OF_PROJECT:
             raise NoRoom(f"project {asked.project!r} has {MAX_OF_PROJECT} observations already", way_out)
         free = [each for each in range(MAX_OBSERVATIONS) if keys.observation(each) not in found.items]
         if not free:
@@ -265,12 +266,6 @@ async def _claim(store: Store, asked: Observation, lease: LeaseId) -> Observatio
             await store.commit([PrefixUnchanged(keys.OBSERVATIONS, found.revision)], [put]), Committed
         ):
             return asked
-
-
-def _project_of(record: bytes) -> str | None:
-    with suppress(Invalid):
-        return decode(Observation, record).project
-    return None
 
 
 async def selector(store: Reader, project: str, texts: Iterable[str]) -> Selector:
