@@ -19,14 +19,16 @@ from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from struct import error as StructError  # noqa: N812 - a class of that name
+from typing import Any
 
 import msgspec
 
-from plait.apps.catalogue import APPS_BY_KIND, MEMBERS, OBSERVING, REMOTE_APPS_BY_KIND
+from plait.apps.catalogue import APP_NAMES, APPS_BY_KIND, MEMBERS, OBSERVING, REMOTE_APPS_BY_KIND
 from plait.apps.observing import affected_owners, taps_wanted
 from plait.apps.taps import Tap, tapped_instructions
 from plait.flows.clauses import merge_clauses
 from plait.flows.flow import Flow, Group, Meter, MeterKey
+from plait.flows.pipeline import table_name
 from plait.model.entities import Port
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -99,6 +101,20 @@ def app_of(cookie: int) -> int | None:
 def cookies_of(app: int) -> tuple[int, int]:
     """Return the common beginning of the cookies of an app's flows, and its mask."""
     return COOKIE_MARK | app << 40, 0xFFFFFF << 40
+
+
+def flow_row(flow: Flow, entry: FlowEntry, match: str, actions: str) -> dict[str, Any]:
+    """Return a flow with its app and owner, as commands show it."""
+    return {
+        "table": flow.table,
+        "table_name": table_name(flow.table),
+        "priority": flow.priority,
+        "match": match,
+        "actions": actions,
+        "app": APP_NAMES.get(app_of(entry.cookie) or 0, "?"),
+        "owner_kind": entry.owner.kind,
+        "owner": entry.owner.id,
+    }
 
 
 class Compiler:

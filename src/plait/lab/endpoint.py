@@ -129,15 +129,11 @@ class Endpoint:
 
     def make(self) -> None:
         """Make the namespace and the link into the host, both still without an address."""
-        if netns.exists(self.namespace):
-            raise LabError(
-                f"network namespace {self.namespace} exists already: choose another name for the endpoint"
-            )
-        self.lab.journal.namespace(self.namespace)
+        self.lab.journal.new_namespace(self.namespace, of="endpoint")
         netns.ip_batch(
             [f"netns add {self.namespace}", *self._link_commands(self.host)], journal=self.lab.journal.path
         )
-        self._link_up(self.host)
+        self.host.set_up_quiet(self.device)
 
     def configure(self, plug: Plug, *, dad: bool = False) -> None:
         """Give `eth0` its MAC, MTU and addresses, and bring it up."""
@@ -172,7 +168,7 @@ class Endpoint:
         self._unlink(self.host)
         self._remember(msgspec.structs.replace(self.record, host=host.name))
         netns.ip_batch(self._link_commands(host))
-        self._link_up(self.host)
+        self.host.set_up_quiet(self.device)
 
     def connect(self, spec: PortSpec, *, timeout_s: float = 30, dad: bool = False) -> None:
         """Make the port that `spec` describes, wait until its agent reports `up`, and configure `eth0`.
@@ -202,7 +198,7 @@ class Endpoint:
         # A failed attempt may have left a link.
         self._unlink(there)
         netns.ip_batch(self._link_commands(there, "next"))
-        self._link_up(there)
+        there.set_up_quiet(self.device)
         self._prepare("next")
         neighbours = self._neighbours()
         port = self.lab.frontend.run(lambda intent: intent.ports.set(ref, host=host))
@@ -228,7 +224,7 @@ class Endpoint:
                 lambda: self.device not in before.run("ovs-dpctl", "show").split(),
                 f"the datapath of {before.name} has removed {self.device}",
             )
-        self._link_up(there)
+        there.set_up_quiet(self.device)
         port = self.lab.frontend.run(lambda intent: intent.ports.set(ref, host=host))
         self._remember(msgspec.structs.replace(self.record, host=host))
         self._wait_up(port, timeout_s=timeout_s)
@@ -294,16 +290,6 @@ class Endpoint:
         """Remove the link, if it is there: an endpoint that was half made has none."""
         with contextlib.suppress(CommandError):
             netns.ip_batch([f"link del {self.device}"], namespace=host.namespace)
-
-    def _link_up(self, host: LabHost) -> None:
-        # With an address of its own on the link, the host would send packets into the tenant's network.
-        netns.configure(
-            host.namespace,
-            {f"ipv6/conf/{self.device}/disable_ipv6": 1},
-            checksums_off=self.lab.settings.without_offload(self.device),
-        )
-        # The host's kernel must not answer the container's ARP either, with addresses of other devices.
-        netns.ip_batch([f"link set {self.device} arp off up"], namespace=host.namespace)
 
     def _remember(self, record: Record) -> None:
         self.record = record

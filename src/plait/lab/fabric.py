@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from functools import partial
 
 from plait.lab import netns
-from plait.lab.errors import LabError
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.journal import Journal
 from plait.lab.settings import HIDDEN_PREFIX_LENGTH, NAT, Settings
@@ -31,9 +30,7 @@ _AS_BOOTED = {"ipv4/ip_forward": 0}
 def make(hosts: Sequence[LabHost], *, settings: Settings, journal: Journal) -> None:
     """Make the namespaces and the links between them. Raises LabError if one of that name exists."""
     for namespace in (settings.fabric, *(host.namespace for host in hosts)):
-        if netns.exists(namespace):
-            raise LabError(f"network namespace {namespace} exists already: choose another name for the lab")
-        journal.namespace(namespace)
+        journal.new_namespace(namespace, of="lab")
     netns.ip_batch(
         [
             f"netns add {settings.fabric}",

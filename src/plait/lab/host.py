@@ -274,6 +274,14 @@ class LabHost:
         )
         return int(self.switch.vsctl("get", "interface", device, "ofport"))
 
+    def set_up_quiet(self, device: str) -> None:
+        """Bring up a link that only the switch uses."""
+        # With an address of its own on the link, the host would send packets into the tenant's network.
+        quiet = {f"ipv6/conf/{device}/disable_ipv6": 1}
+        netns.configure(self.namespace, quiet, checksums_off=self._settings.without_offload(device))
+        # The host's kernel must not answer ARP there either, with addresses of other devices.
+        netns.ip_batch([f"link set {device} arp off up"], namespace=self.namespace)
+
     def has_next_hops(self, *addresses: str) -> bool:
         """True if no tunnel to these underlay addresses loses its first packet.
 

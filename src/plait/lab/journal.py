@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from plait.lab import user_namespace
+from plait.lab import netns, user_namespace
+from plait.lab.errors import LabError
 from plait.lab.processes import Process
 from plait.net import programs
 from plait.net.process_id import ProcessId
@@ -43,6 +44,12 @@ class Journal:
     def namespace(self, name: str) -> None:
         """Record that the namespace `name` is about to be made."""
         self._append({"namespace": name})
+
+    def new_namespace(self, name: str, *, of: str) -> None:
+        """As `namespace`, but raises LabError if it exists. `of`: the thing that it is named after."""
+        if netns.exists(name):
+            raise LabError(f"network namespace {name} exists already: choose another name for the {of}")
+        self.namespace(name)
 
     def namespace_gone(self, name: str) -> None:
         self._append({"gone": name})

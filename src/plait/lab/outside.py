@@ -11,7 +11,6 @@ behind routers of Plait, unless a test adds one: what comes back has an address 
 from collections.abc import Sequence
 
 from plait.lab import netns
-from plait.lab.errors import LabError
 from plait.lab.host import OUTSIDE_LINK, LabHost
 from plait.lab.journal import Journal
 from plait.lab.pinger import Pinger, PingReport
@@ -24,7 +23,8 @@ FAR_V4, FAR_V6 = "198.51.100.10", "2001:db8:1::10"
 BRIDGE = "outside"
 FAR = "far"
 """The name of the namespace behind the gateway, for users."""
-_TO_FAR, _FROM_FAR = "far", "eth0"
+TO_FAR, FROM_FAR = "far", "eth0"
+BEFORE_FAR = "198.51.100.1", "2001:db8:1::1"
 _MAC = "02:ee:0f:00:00:01"
 FORWARDING: dict[str, int | str] = {"ipv4/ip_forward": 1, "ipv6/conf/all/forwarding": 1}
 
@@ -41,16 +41,12 @@ class Outside:
     def make(self, hosts: Sequence[LabHost]) -> None:
         """Make the namespaces, and the links into those of the hosts. Raises LabError if one exists."""
         for namespace in (self.namespace, self.far):
-            if netns.exists(namespace):
-                raise LabError(
-                    f"network namespace {namespace} exists already: choose another name for the lab"
-                )
-            self.journal.namespace(namespace)
+            self.journal.new_namespace(namespace, of="lab")
         lines = [
             f"netns add {self.namespace}",
             f"netns add {self.far}",
             f"link add {BRIDGE} netns {self.namespace} address {_MAC} type bridge",
-            f"link add {_TO_FAR} netns {self.namespace} type veth peer name {_FROM_FAR} netns {self.far}",
+            f"link add {TO_FAR} netns {self.namespace} type veth peer name {FROM_FAR} netns {self.far}",
         ]
         netns.ip_batch(lines, journal=self.journal.path)
         self._settle_gateway()
@@ -71,10 +67,7 @@ class Outside:
             [f"link set {host.name} master {BRIDGE} up" for host in hosts], namespace=self.namespace
         )
         for host in hosts:
-            # Only the switch uses the link: the host's kernel sends nothing there.
-            quiet = {f"ipv6/conf/{OUTSIDE_LINK}/disable_ipv6": 1}
-            netns.configure(host.namespace, quiet, checksums_off=self.settings.without_offload(OUTSIDE_LINK))
-            netns.ip_batch([f"link set {OUTSIDE_LINK} arp off up"], namespace=host.namespace)
+            host.set_up_quiet(OUTSIDE_LINK)
 
     def run(self, *command: str, timeout_s: float = 120) -> str:
         """Standard output of a command run at the gateway. Raises CommandError."""
@@ -90,7 +83,7 @@ class Outside:
         netns.configure(
             self.namespace,
             {**FORWARDING, "ipv6/conf/default/accept_dad": 0},
-            checksums_off=self.settings.without_offload(BRIDGE, _TO_FAR),
+            checksums_off=self.settings.without_offload(BRIDGE, TO_FAR),
         )
         length_v4, length_v6 = (prefix.partition("/")[2] for prefix in (SUBNET_V4, SUBNET_V6))
         netns.ip_batch(
@@ -99,9 +92,7 @@ class Outside:
                 f"link set {BRIDGE} up",
                 f"addr add {GATEWAY_V4}/{length_v4} dev {BRIDGE}",
                 f"addr add {GATEWAY_V6}/{length_v6} dev {BRIDGE} nodad",
-                f"addr add 198.51.100.1/24 dev {_TO_FAR}",
-                f"addr add 2001:db8:1::1/64 dev {_TO_FAR} nodad",
-                f"link set {_TO_FAR} up",
+                *addressed(TO_FAR, *BEFORE_FAR),
             ],
             namespace=self.namespace,
         )
@@ -110,16 +101,16 @@ class Outside:
         netns.configure(
             self.far,
             {"ipv6/conf/default/accept_dad": 0},
-            checksums_off=self.settings.without_offload(_FROM_FAR),
+            checksums_off=self.settings.without_offload(FROM_FAR),
         )
-        netns.ip_batch(
-            [
-                "link set lo up",
-                f"addr add {FAR_V4}/24 dev {_FROM_FAR}",
-                f"addr add {FAR_V6}/64 dev {_FROM_FAR} nodad",
-                f"link set {_FROM_FAR} up",
-                "route add default via 198.51.100.1",
-                "route add default via 2001:db8:1::1",
-            ],
-            namespace=self.far,
-        )
+        connect_far(self.far)
+
+
+def connect_far(namespace: str) -> None:
+    """Give `far` its addresses and its default routes."""
+    routes = (f"route add default via {each}" for each in BEFORE_FAR)
+    netns.ip_batch(["link set lo up", *addressed(FROM_FAR, FAR_V4, FAR_V6), *routes], namespace=namespace)
+
+
+def addressed(device: str, v4: str, v6: str) -> list[str]:
+    return [f"addr add {v4}/24 dev {device}", f"addr add {v6}/64 dev {device} nodad", f"link set {device} up"]

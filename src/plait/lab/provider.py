@@ -15,12 +15,10 @@ from functools import partial
 from plait.lab import fabric, netns
 from plait.lab.host import LabHost
 from plait.lab.journal import Journal
-from plait.lab.outside import FAR, FAR_V4, FAR_V6
+from plait.lab.outside import BEFORE_FAR, FAR, FORWARDING, FROM_FAR, TO_FAR, addressed, connect_far
 from plait.lab.settings import Settings
 from plait.net.namespaces import output
 
-_TO_FAR, _FROM_FAR = "far", "eth0"
-_BEFORE_FAR = "198.51.100.1", "2001:db8:1::1"
 _TABLE = "bridge provider"
 
 
@@ -36,24 +34,22 @@ class Provider:
         """Make the gateway, `far`, and the filters of the hosts' ports."""
         settings, gateway = self._settings, self._settings.fabric
         self._journal.namespace(self.far)
-        link = f"link add {_TO_FAR} netns {gateway} type veth peer name {_FROM_FAR} netns {self.far}"
+        link = f"link add {TO_FAR} netns {gateway} type veth peer name {FROM_FAR} netns {self.far}"
         netns.ip_batch([f"netns add {self.far}", link], journal=self._journal.path)
-        routing: dict[str, int | str] = {"ipv4/ip_forward": 1, "ipv6/conf/all/forwarding": 1}
-        with_v6 = {f"ipv6/conf/{each}/disable_ipv6": 0 for each in (fabric.BRIDGE, _TO_FAR)}
-        no_dad = {f"ipv6/conf/{each}/accept_dad": 0 for each in (fabric.BRIDGE, _TO_FAR, _FROM_FAR)}
-        netns.configure(gateway, routing | no_dad | with_v6, checksums_off=settings.without_offload(_TO_FAR))
-        netns.configure(self.far, no_dad, checksums_off=settings.without_offload(_FROM_FAR))
+        with_v6 = {f"ipv6/conf/{each}/disable_ipv6": 0 for each in (fabric.BRIDGE, TO_FAR)}
+        no_dad = {f"ipv6/conf/{each}/accept_dad": 0 for each in (fabric.BRIDGE, TO_FAR, FROM_FAR)}
+        netns.configure(
+            gateway, FORWARDING | no_dad | with_v6, checksums_off=settings.without_offload(TO_FAR)
+        )
+        netns.configure(self.far, no_dad, checksums_off=settings.without_offload(FROM_FAR))
         netns.ip_batch(
             [
                 f"addr add {settings.public_v6(0)}/64 dev {fabric.BRIDGE} nodad",
-                *_addressed(_TO_FAR, *_BEFORE_FAR),
+                *addressed(TO_FAR, *BEFORE_FAR),
             ],
             namespace=gateway,
         )
-        routes = (f"route add default via {each}" for each in _BEFORE_FAR)
-        netns.ip_batch(
-            ["link set lo up", *_addressed(_FROM_FAR, FAR_V4, FAR_V6), *routes], namespace=self.far
-        )
+        connect_far(self.far)
         rules = "\n".join(rule for host in hosts for rule in self._filter(host))
         chain = f"chain ports {{\ntype filter hook prerouting priority filter\n{rules}\n}}"
         self._nft("--file", "-", lines=f"table {_TABLE} {{\ncounter forged {{\n}}\n{chain}\n}}\n")
@@ -87,7 +83,3 @@ class Provider:
 
     def _nft(self, *arguments: str, lines: str = "") -> str:
         return netns.inside(self._settings.fabric, partial(output, "nft", *arguments, lines=lines))
-
-
-def _addressed(device: str, v4: str, v6: str) -> list[str]:
-    return [f"addr add {v4}/24 dev {device}", f"addr add {v6}/64 dev {device} nodad", f"link set {device} up"]

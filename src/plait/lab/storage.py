@@ -21,6 +21,7 @@ from plait.own_modules import environment
 from plait.store.api import Store, StoreError
 from plait.store.open import open_store
 from plait.store.url import Address
+from plait.tasks import closed_after
 
 CLIENT_PORT = 2379
 """The first member's port. Each member has two: one for clients, and the next one for its peers."""
@@ -170,14 +171,12 @@ def wait_served(url: str) -> None:
     reasons: list[StoreError] = []
 
     async def serves() -> bool:
-        store = open_store(url)
-        try:
-            await store.commit([], [])
-        except StoreError as error:
-            reasons.append(error)
-            return False
-        finally:
-            await store.close()
+        async with closed_after(open_store(url)) as store:
+            try:
+                await store.commit([], [])
+            except StoreError as error:
+                reasons.append(error)
+                return False
         return True
 
     # The caller's thread may have an event loop.

@@ -9,14 +9,14 @@ from plait.agent.api.without_store import WithoutStore
 from plait.agent.engine import PORTION, Engine
 from plait.agent.part import Part
 from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters, unlearned
-from plait.apps.catalogue import APP_NAMES, DEFAULTS, RULES
+from plait.apps.catalogue import DEFAULTS, RULES
 from plait.apps.l2 import unknown_mac_flow
 from plait.apps.port_security import no_ipv6_drop_flow, spoofed_drop_flow
 from plait.apps.security_groups import ADMIT
-from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookie, cookies_of
+from plait.compile import Compiler, EntryKey, compile_all, cookie, cookies_of, flow_row
 from plait.flows.connection import FIRST, state_text
 from plait.flows.flow import Flow
-from plait.flows.pipeline import Table, table_name
+from plait.flows.pipeline import Table
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.policy import Rule
 from plait.model.qos import TrafficDirection
@@ -119,9 +119,10 @@ class Inspection(Part):
         rows = []
         for key, entry in sorted(self._engine.compiler.flows.items()):
             packets, octets = counters.get(key, (None, None))
+            flow = Flow(key, entry.instructions)
             rows.append(
                 {
-                    **_describe_flow(key, entry),
+                    **flow_row(flow, entry, match_text(flow.match), instructions_text(flow.instructions)),
                     "packets": packets,
                     "bytes": octets,
                     "in_step": self._engine.switch.in_step((key,)),
@@ -277,20 +278,6 @@ def _key_text(key: EntryKey) -> str:
     if isinstance(key, bytes):
         return str(Flow(key, b""))
     return f"group {key}" if isinstance(key, int) else f"meter {key.id}"
-
-
-def _describe_flow(key: bytes, entry: FlowEntry) -> JsonObject:
-    flow = Flow(key, entry.instructions)
-    return {
-        "table": flow.table,
-        "table_name": table_name(flow.table),
-        "priority": flow.priority,
-        "match": match_text(flow.match),
-        "actions": instructions_text(flow.instructions),
-        "app": APP_NAMES.get(app_of(entry.cookie) or 0, "?"),
-        "owner_kind": entry.owner.kind,
-        "owner": entry.owner.id,
-    }
 
 
 async def dropped(

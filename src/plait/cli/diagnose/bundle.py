@@ -30,6 +30,7 @@ from plait.store import keys
 from plait.store.api import Snapshot, StoreError, split_notices
 from plait.store.open import split_url
 from plait.store.url import PASSWORD_VARIABLE
+from plait.tasks import closed_after
 
 PATIENCE_S = 60.0
 """The time that each part may take."""
@@ -140,14 +141,10 @@ class _BundleParts:
     async def _read_store(self) -> None:
         try:
             self._session.refuse_missing_store()
-            store = self._session.open_store()
-            try:
-                async with asyncio.timeout(PATIENCE_S):
-                    problems, self._notices = split_notices(await store.problems())
-                    self._problems = tuple(map(str, problems))
-                    self._stored = await store.snapshot(keys.ROOT)
-            finally:
-                await store.close()
+            async with closed_after(self._session.open_store()) as store, asyncio.timeout(PATIENCE_S):
+                problems, self._notices = split_notices(await store.problems())
+                self._problems = tuple(map(str, problems))
+                self._stored = await store.snapshot(keys.ROOT)
         except (StoreError, TimeoutError) as error:
             self._missing[archive.STORE] = str(error) or f"the store gave no answer in {PATIENCE_S:g} s"
 

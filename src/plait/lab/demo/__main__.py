@@ -88,26 +88,18 @@ def _move(stage: LabCast, red: list[Container]) -> None:
 
 def _kill(stage: Stage, red: list[Endpoint]) -> None:
     stage.scene("An agent is killed and starts again, under a running ping: no packet is lost")
-    ping = Pinger(red[0].namespace, [red[1].v4], interval_s=0.005).start()
-    ping.wait_answered(50)
-    stage.lab.host("h1").kill_agent()
-    ping.wait_answered(100)
-    stage.lab.start_agents(**AS_INSTALLED)
-    ping.wait_answered(100)
-    report = ping.stop(wait_s=10)
-    stage.claim(str(report), holds=report.lost == 0)
+    with stage.without_loss(red[0], red[1], interval_s=0.005, before=50, after=100) as ping:
+        stage.lab.host("h1").kill_agent()
+        ping.wait_answered(100)
+        stage.lab.start_agents(**AS_INSTALLED)
 
 
 def _kill_controller(stage: Stage, red: list[Endpoint]) -> None:
     stage.scene("A controller is killed under a running ping, and others take over: no packet is lost")
     pool = stage.lab.pool
-    ping = Pinger(red[0].namespace, [red[1].v4], interval_s=0.005).start()
-    ping.wait_answered(50)
-    pool.kill(pool.records().claims["h1"])
-    pool.wait_settled(*HOSTS)
-    ping.wait_answered(100)
-    report = ping.stop(wait_s=10)
-    stage.claim(str(report), holds=report.lost == 0)
+    with stage.without_loss(red[0], red[1], interval_s=0.005, before=50, after=100):
+        pool.kill(pool.records().claims["h1"])
+        pool.wait_settled(*HOSTS)
 
 
 def main(name: str | None = None, controllers: int | None = None, *, simulate: bool = False) -> int:

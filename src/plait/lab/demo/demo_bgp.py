@@ -1,6 +1,5 @@
 """`plait lab demo bgp`: three Docker hosts share no store, and are joined by BGP alone."""
 
-import signal
 from functools import partial
 from time import monotonic
 
@@ -13,8 +12,6 @@ from plait.lab.engine import require_docker, start_engines
 from plait.lab.errors import require
 from plait.lab.host import UNDERLAY_LINK, LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.lab.processes import spawn
-from plait.lab.waiting import wait_until
 from plait.net import programs
 
 API, NOBODY = "10.1.0.10", "10.1.2.99"
@@ -96,28 +93,10 @@ def _join(stage: Stage, servers: list[Server]) -> None:
 
 def _capture(stage: Stage, server: Server, neighbour: str) -> None:
     stage.scene(f"A client looks for {NOBODY}, which nobody has, and then pings another host's client")
-    log = stage.lab.directory / "tcpdump.log"
-    log.touch()
-    tcpdump = spawn(
-        [
-            "tcpdump",
-            "-Z",
-            "root",
-            "-lnt",
-            "-i",
-            UNDERLAY_LINK,
-            f"udp port 4789 and src {server.host.address}",
-        ],
-        name="tcpdump",
-        journal=stage.lab.journal.path,
-        log=log,
-        namespace=server.host.namespace,
-    )
-    wait_until(lambda: "listening on" in log.read_text(), "tcpdump listens", timeout_s=60)
-    server.run(f"docker exec shop-client-1 ping -c 1 -W 2 {NOBODY}", status=1)
-    server.run(f"docker exec shop-client-1 ping -c 1 -W 20 {neighbour}")
-    checks = [soon("the ping is on the wire", lambda: "echo request" in log.read_text())]
-    tcpdump.kill(signal.SIGTERM)
+    with stage.capturing(server.host, "-lnt", f"udp port 4789 and src {server.host.address}") as log:
+        server.run(f"docker exec shop-client-1 ping -c 1 -W 2 {NOBODY}", status=1)
+        server.run(f"docker exec shop-client-1 ping -c 1 -W 20 {neighbour}")
+        checks = [soon("the ping is on the wire", lambda: "echo request" in log.read_text())]
     checks += [
         (f"no request for {ip}", f"who-has {ip} " not in log.read_text()) for ip in (NOBODY, neighbour)
     ]

@@ -1,9 +1,6 @@
 """`plait lab demo controllers`: servers that run only a switch carry two tenants without tunnels."""
 
-import signal
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from time import monotonic
 
@@ -16,12 +13,10 @@ from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
 from plait.lab.engine import Engine, require_docker
 from plait.lab.errors import LabError, require
-from plait.lab.host import BRIDGE, UNDERLAY_LINK, LabHost
+from plait.lab.host import BRIDGE, LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.lab.pinger import Pinger
-from plait.lab.processes import spawn
 from plait.lab.swarm import answering_host
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
@@ -83,19 +78,9 @@ def _two_tenants(stage: Stage) -> tuple[Endpoint, Endpoint]:
 
 def _capture(stage: Stage, near: Endpoint, far: Endpoint) -> None:
     stage.scene(f"red-1 pings red-2 with {_PING_BYTES} bytes, and tcpdump reads h1's link")
-    log = stage.lab.directory / "tcpdump.log"
-    log.touch()
-    tcpdump = spawn(
-        ["tcpdump", "-Z", "root", "-elnt", "-i", UNDERLAY_LINK, f"greater {_PING_BYTES} and not tcp"],
-        name="tcpdump",
-        journal=stage.lab.journal.path,
-        log=log,
-        namespace=near.host.namespace,
-    )
-    wait_until(lambda: "listening on" in log.read_text(), "tcpdump listens", timeout_s=60)
-    near.exec("ping", "-c", "1", "-W", "10", "-s", str(_PING_BYTES), far.v4)
-    wait_until(lambda: log.read_text().count("ethertype") >= 2, "tcpdump has both frames", timeout_s=60)
-    tcpdump.kill(signal.SIGTERM)
+    with stage.capturing(near.host, "-elnt", f"greater {_PING_BYTES} and not tcp") as log:
+        near.exec("ping", "-c", "1", "-W", "10", "-s", str(_PING_BYTES), far.v4)
+        wait_until(lambda: log.read_text().count("ethertype") >= 2, "tcpdump has both frames", timeout_s=60)
     frames = [line.partition("), ")[2] for line in log.read_text().splitlines() if "ethertype" in line]
     stage.show(frame.partition(", id")[0] for frame in frames)
     plain = f"length {_PING_BYTES + _HEADERS_BYTES}:"
@@ -106,7 +91,7 @@ def _capture(stage: Stage, near: Endpoint, far: Endpoint) -> None:
 def _add_host(stage: Stage, near: Endpoint, far: Endpoint) -> None:
     stage.scene("h3 joins by one script, under a running ping")
     lab, host = stage.lab, stage.lab.host("h3")
-    with _without_loss(stage, near, far):
+    with stage.without_loss(near, far):
         print(f"  $ plait host add h3 --underlay-address {host.address} …", flush=True)
         stage.prepare("host", "add", *lab.pool.add_arguments(host))
         print(f"  h3# sh {SCRIPT}", flush=True)
@@ -157,7 +142,7 @@ def _gateway(stage: Stage) -> str | None:
 def _replace_controller(stage: Stage, near: Endpoint, far: Endpoint, namespace: str | None) -> None:
     stage.scene("A controller is added with no command on any server, and the first one is killed")
     lab, pool = stage.lab, stage.lab.pool
-    with _without_loss(stage, near, far):
+    with stage.without_loss(near, far):
         print("  $ plait controller --name c2 …", flush=True)
         pool.start_controller("c2")
         pool.wait_settled(*lab.hosts)
@@ -222,18 +207,6 @@ def _new_container(stage: Stage, name: str, host: LabHost, far: Endpoint) -> Non
     new = stage.lab.endpoint(name, network="red", host=host.name)
     _wait_direct(new, far)
     stage.claims(f"a new container on {host.name} reaches {far.name}", [_pings(new, far)])
-
-
-@contextmanager
-def _without_loss(stage: Stage, near: Endpoint, far: Endpoint) -> Iterator[None]:
-    ping = Pinger(near.namespace, [far.v4], interval_s=0.02).start()
-    try:
-        ping.wait_answered(10)
-        yield
-        ping.wait_answered(10)
-    finally:
-        report = ping.stop(wait_s=10)
-    stage.claim(str(report), holds=report.lost == 0)
 
 
 def _pings(source: Endpoint, target: Endpoint) -> Check:

@@ -6,15 +6,20 @@ Rule 3: the summary lists what a run has left out.
 """
 
 import os
+import signal
 import sys
 import textwrap
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from time import monotonic
 
-from plait.lab.host import plait_command
+from plait.lab.endpoint import Endpoint
+from plait.lab.host import UNDERLAY_LINK, LabHost, plait_command
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
+from plait.lab.processes import spawn
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.net import programs
 
@@ -113,6 +118,30 @@ class Stage(Narrator):
 
     def _agent_socket(self) -> Path:
         return self.lab.host("h1").agent_socket
+
+    @contextmanager
+    def capturing(self, host: LabHost, flags: str, wanted: str) -> Iterator[Path]:
+        """Run tcpdump on a host's link during the block, and yield the file with its output."""
+        log, journal = self.lab.directory / "tcpdump.log", self.lab.journal.path
+        command = "tcpdump", "-Z", "root", flags, "-i", UNDERLAY_LINK, wanted
+        tcpdump = spawn(command, name="tcpdump", journal=journal, log=log, namespace=host.namespace)
+        wait_until(lambda: "listening on" in log.read_text(), "tcpdump listens", timeout_s=60)
+        yield log
+        tcpdump.kill(signal.SIGTERM)
+
+    @contextmanager
+    def without_loss(
+        self, near: Endpoint, far: Endpoint, *, interval_s: float = 0.02, before: int = 10, after: int = 10
+    ) -> Iterator[Pinger]:
+        """Claim that no ping is lost during the block, nor among some answers `before` and `after` it."""
+        ping = Pinger(near.namespace, [far.v4], interval_s=interval_s).start()
+        try:
+            ping.wait_answered(before)
+            yield ping
+            ping.wait_answered(after)
+        finally:
+            report = ping.stop(wait_s=10)
+        self.claim(str(report), holds=report.lost == 0)
 
 
 def soon(fact: str, holds: Callable[[], bool]) -> Check:

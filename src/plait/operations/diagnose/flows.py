@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Any, NotRequired, TypedDict, cast
 
 import click
 
@@ -112,8 +112,8 @@ async def flows(
         stored = await read_of_host(intent.store, host)
         rows = _compiled(stored, host)
     else:
-        here, rows = await _asked(context, host)
-        stored = await read_of_host(intent.store, here)
+        answer = await _call(context, "flows", host)
+        stored, rows = await read_of_host(intent.store, answer["host"]), answer["flows"]
     keep = await _filter(intent, stored, port, network)
     rows = [row for row in rows if keep(row) and wanted_table in (None, row["table"])]
     rows = selection.of(
@@ -132,13 +132,6 @@ def _table(text: str) -> int:
     raise UsageError(
         f"there is no table {text!r}", f"choose {', '.join(table.name.lower() for table in Table)}"
     )
-
-
-async def _asked(context: Context, host: str | None) -> tuple[str, list[SwitchFlowRow]]:
-    """Return the name of this host, and its agent's flows. Raises ClickException."""
-    answer = await _call(context, "flows", host)
-    here: str = answer["host"]
-    return here, answer["flows"]
 
 
 async def _call(context: Context, what: str, host: str | None) -> dict[str, Any]:
@@ -201,12 +194,10 @@ def _of_fast_path(ways: list[FastRow]) -> Result[list[FastRow]]:
 
 def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     """Return the flows of a fresh compile of the store's view."""
-    from plait.apps.catalogue import APP_NAMES
-    from plait.compile import app_of
+    from plait.compile import flow_row
     from plait.diagnose.path import SimulatedHost
     from plait.flows.flow import Flow
     from plait.flows.matches import version_of
-    from plait.flows.pipeline import table_name
     from plait.model.view.records import Change, TunnelSenders
 
     view, live = stored.view(host), stored.hosts.get(host)
@@ -216,22 +207,8 @@ def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     rows: list[SwitchFlowRow] = []
     for key, entry in sorted(site.compiler.flows.items()):
         flow = Flow(key, entry.instructions)
-        match, actions = site.texts(flow, partial(stored.name_of, "station"))
-        rows.append(
-            {
-                "table": flow.table,
-                "table_name": table_name(flow.table),
-                "priority": flow.priority,
-                "match": match,
-                "actions": actions,
-                "app": APP_NAMES.get(app_of(entry.cookie) or 0, "?"),
-                "owner_kind": entry.owner.kind,
-                "owner": entry.owner.id,
-                "packets": None,
-                "bytes": None,
-                "in_step": None,
-            }
-        )
+        row = flow_row(flow, entry, *site.texts(flow, partial(stored.name_of, "station")))
+        rows.append(cast("SwitchFlowRow", row | dict.fromkeys(("packets", "bytes", "in_step"))))
     return rows
 
 

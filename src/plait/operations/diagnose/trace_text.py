@@ -249,27 +249,17 @@ def _owner(row: dict[str, Any]) -> str:
 
 def step_row(verdict: "TraceVerdict", leg: "Leg", index: int) -> dict[str, Any]:
     """A step with the app and the owner of its flow."""
-    from plait.apps.catalogue import APP_NAMES
-    from plait.compile import app_of
+    from plait.compile import flow_row
     from plait.flows.pipeline import table_name
 
     step = leg.steps[index]
-    row: dict[str, Any] = {"table": step.table, "table_name": table_name(step.table)}
     if step.flow is None:
         empty = ("priority", "match", "actions", "app", "owner_kind", "owner", "owner_name")
-        return row | dict.fromkeys(empty)
+        return {"table": step.table, "table_name": table_name(step.table), **dict.fromkeys(empty)}
     site = verdict.hosts[leg.host]
     entry = site.compiler.flows[step.flow.key]
-    match, actions = site.texts(step.flow, partial(verdict.stored.name_of, "station"))
-    return row | {
-        "priority": step.flow.priority,
-        "match": match,
-        "actions": actions,
-        "app": APP_NAMES.get(app_of(entry.cookie) or 0),
-        "owner_kind": entry.owner.kind,
-        "owner": entry.owner.id,
-        "owner_name": verdict.stored.name_of(entry.owner.kind, entry.owner.id),
-    }
+    row = flow_row(step.flow, entry, *site.texts(step.flow, partial(verdict.stored.name_of, "station")))
+    return row | {"owner_name": verdict.stored.name_of(entry.owner.kind, entry.owner.id)}
 
 
 def verdict_json(verdict: "TraceVerdict", agrees: bool | None) -> TraceAnswer:
