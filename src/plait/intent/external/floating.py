@@ -19,12 +19,12 @@ from plait.intent.commit.transactions import (
     plan_deletion,
     updated,
 )
-from plait.intent.errors import IntentError, InUse, Taken, some
+from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.external.egress_routers import address_of, read_egress_routers, shared_address
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks, load_external, refuse_host_uplink
-from plait.intent.lookup.uses import released, uses_of
+from plait.intent.lookup.uses import refuse_published, released, uses_of
 from plait.intent.objects import NamedObjects
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
@@ -158,12 +158,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
     async def _refuse_published(self, floating: FloatingAddress) -> Compare:
         """Return compares that hold while no port of the address is published. Raises InUse."""
         uses = await uses_of(self.store, floating.id)
-        if uses.publications:
-            called = [f"{each.number}/{each.protocol}" for each in uses.publications]
-            raise InUse(
-                f"floating IP {floating.address} has {some('published port', called)}",
-                f"run 'plait unpublish {uses.publications[0].name}' first",
-            )
+        refuse_published(f"floating IP {floating.address} has", uses.publications)
         return uses.unchanged
 
     async def _assigned(

@@ -152,17 +152,19 @@ def _refuse_lost(uses: Uses, port: Port, after: Port) -> None:
                 f"run 'plait floating release {floating.name}' first",
             )
     published = [each for each in uses.publications if lost & set(each.inside)]
-    if published:
-        called = [f"{each.number}/{each.protocol}" for each in published]
-        raise InUse(
-            f"port {port.name!r} would lose addresses of {some('published port', called)}",
-            f"run 'plait unpublish {published[0].name}' first",
-        )
+    refuse_published(f"port {port.name!r} would lose addresses of", published)
     if uses.backends and not after.ips:
         raise InUse(
             f"port {port.name!r} is behind {counted(len(uses.backends), 'service')}, which need an address",
             f"run 'plait backend remove SERVICE {port.name}' first",
         )
+
+
+def refuse_published(problem: str, published: Sequence[Publication], *, or_else: str = "") -> None:
+    """Raise InUse if there are published ports. They end the sentence that `problem` begins."""
+    if published:
+        called = some("published port", [f"{each.number}/{each.protocol}" for each in published])
+        raise InUse(f"{problem} {called}", f"run 'plait unpublish {published[0].name}' first{or_else}")
 
 
 def count_users(id: str, found: Snapshot) -> int:

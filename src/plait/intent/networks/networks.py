@@ -15,7 +15,7 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.additions import own_router
 from plait.intent.lookup.known_hosts import hosts_without
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
-from plait.intent.lookup.uses import uses_of
+from plait.intent.lookup.uses import refuse_published, uses_of
 from plait.intent.networks.detaching import detach
 from plait.intent.networks.subnet_options import FIRST_ADDRESS
 from plait.intent.networks.subnets import Subnets, check_overlap, make_subnet
@@ -302,13 +302,7 @@ class Networks(NamedObjects[Network]):
         )
         prefix = keys.publication_on_network.prefix(network.id)
         published = await self.store.snapshot(prefix)
-        if published.items:
-            numbers = decode_all(Publication, published.items)
-            called = [f"{each.number}/{each.protocol}" for each in numbers]
-            raise InUse(
-                f"network {network.name!r} has {some('published port', called)}",
-                f"run 'plait unpublish {numbers[0].name}' first",
-            )
+        refuse_published(f"network {network.name!r} has", decode_all(Publication, published.items))
         for subnet in await self.subnets.list(network.id):
             claims = (await self.store.snapshot(keys.address.prefix(subnet.id))).items
             owners = {keys.floating(item.value.decode()): key for key, item in claims.items()}

@@ -20,10 +20,10 @@ from plait.intent.commit.transactions import (
     remove_all,
     updated,
 )
-from plait.intent.errors import IntentError, InUse, NotFound, some
+from plait.intent.errors import IntentError, InUse, NotFound
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, touched
-from plait.intent.lookup.uses import uses_of
+from plait.intent.lookup.uses import refuse_published, uses_of
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
 from plait.intent.ports.dns_names import check_service
@@ -259,12 +259,9 @@ async def delete_service(
                 return Plan([])
             raise
         uses = await uses_of(store, now.id)
-        if uses.publications and not cascade:
-            published = [f"{each.number}/{each.protocol}" for each in uses.publications]
-            raise InUse(
-                f"service {now.name!r} is reached by {some('published port', published)}",
-                f"run 'plait unpublish {uses.publications[0].name}' first, or all at once with --force",
-            )
+        if not cascade:
+            problem = f"service {now.name!r} is reached by"
+            refuse_published(problem, uses.publications, or_else=", or all at once with --force")
         if (users := uses.by(ProjectObject)) and not cascade:
             raise InUse(
                 f"service {now.name!r} is used by {names.described(users[0])}",
