@@ -39,7 +39,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 
 PLAIT, BRIDGE = "Plait", "Docker's bridge"
 UP, RESTART, DOWN = ("up", "--detach"), ("restart", "-t0"), ("down", "-t0")

@@ -25,7 +25,7 @@ from plait.flows.registers import NETWORK
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice
-from plait.net.vswitch.types import KERNEL
+from plait.net.ovs.vswitch.types import KERNEL
 
 VXLAN, BEST = "vxlan", "vxlan at its best"
 ADDRESSES, FULL_MTU, NUMBERS = "direct", "direct, MTU 1500", "direct, numbers"

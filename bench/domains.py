@@ -16,7 +16,7 @@ from frame.record import Record
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.model.policy import Action, Direction
+from plait.model.security.policy import Action, Direction
 
 
 def answer_ms(client: Endpoint, name: str) -> float:

@@ -33,8 +33,8 @@ from peers.overlay import SEEN_BY_IPTABLES
 from plait.lab import fabric, host, netns
 from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab, uses_kernel_datapath
-from plait.net import wireguard
-from plait.net.offloads import checksum_offload_on
+from plait.net.devices import wireguard
+from plait.net.devices.offloads import checksum_offload_on
 
 HOSTS, PUBLISHED = "two hosts", "a published port"
 PLAIT, PLAIN, BARE = "Plait", "plain WireGuard", "bare VXLAN over WireGuard"

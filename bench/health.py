@@ -26,9 +26,9 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint as Container
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.openflow.monitor import ForeignFlowChange
 
 FIRST_PORT = 9000

@@ -26,7 +26,7 @@ from plait.lab.engine import Engine, start_engines
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.outside import FAR_V4
-from plait.net.offloads import checksum_offload_on
+from plait.net.devices.offloads import checksum_offload_on
 
 IN, OUT = "in", "out"
 STREAM, CONNECTIONS = "one stream, Gbit a CPU second", "connections a CPU second"

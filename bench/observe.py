@@ -12,7 +12,7 @@ from compile import HERE, world
 from frame.record import Record
 from plait.apps.taps import DROP_CAUSES
 from plait.compile import compile_all
-from plait.model.observation import Filter, Observation, Selector
+from plait.model.health.observation import Filter, Observation, Selector
 from plait.model.view.records import Change, Observed
 from plait.model.view.view import View
 

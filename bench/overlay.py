@@ -27,7 +27,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK
 from plait.lab.lab import Lab, uses_kernel_datapath
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 NETWORK, GROUP = "ends", "ends"
 PLAIT, FILTERED = "Plait", "Plait, filtered"

@@ -29,7 +29,7 @@ from frame.record import Record
 from plait.api.access.tokens import Caller, Role, create
 from plait.lab.frontend import Frontend
 from plait.model.entities import Port, PortState
-from plait.model.observation import Sample
+from plait.model.health.observation import Sample
 from plait.store.open import open_store
 
 CHANGES = (PortState.ERROR, PortState.UP) * 2

@@ -29,7 +29,7 @@ from frame.record import Record
 from peers.ovn import missing
 from peers.ovn_crossing import ovn_crossing
 from plait.lab.waiting import wait_until
-from plait.net.vswitch.types import PortIo
+from plait.net.ovs.vswitch.types import PortIo
 
 WINDOWS = {"64 KiB window": ("-w", "64K"), "default window": ()}
 

@@ -39,7 +39,7 @@ from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import uses_kernel_datapath
 from plait.lab.pinger import Pinger
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.vswitch.types import USERSPACE
 
 PARTS_RUNS = 9
 

@@ -18,10 +18,10 @@ from pathlib import Path
 
 from frame.record import Record
 from plait.model.codec import encode
-from plait.model.container_records import ContainerRecord, PortRange
+from plait.model.engines.container_records import ContainerRecord, PortRange
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store

@@ -31,7 +31,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model import codec
 from plait.model.entities import LiveHost, Port
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import Put
 

@@ -38,7 +38,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint as Container
 from plait.model import codec
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change

@@ -33,9 +33,9 @@ from plait.lab.outside import SUBNET_V4
 from plait.lab.waiting import wait_until
 from plait.model import codec
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.external import HostSnatAddresses, Publication, RouterGateway
-from plait.model.policy import Direction, Group, Protocol, Rule
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import HostSnatAddresses, Publication, RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Direction, Group, Protocol, Rule
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Tunnels, Uplinks
 from plait.reach.watch import WatchReach

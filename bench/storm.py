@@ -23,7 +23,7 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, Answering
 from plait.lab.endpoint import Endpoint as Container
 from plait.lab.lab import Lab
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 
 NETWORK, PREFIXES = "shops", ("10.50.0.0/24", "fd00:50::/64")

@@ -31,9 +31,9 @@ from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait.model.services import ServicePort
-from plait.net.vswitch.types import PortIo
+from plait.net.ovs.vswitch.types import PortIo
 
 PLAIT, SWITCH, OVN = "Plait", "Plait, userspace switch alone", "OVN, userspace switch"
 KERNEL, OVERLAY, BRIDGE, VETH = "kernel bridge and vxlan", "Docker's overlay", "Docker's bridge", "bare veth"

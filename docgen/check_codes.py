@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 from plait.doctor.examination import CHECKS
 from plait.doctor.fault_catalogue import declared
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 
 _MARK = "<!-- make docs generates the rest of this page. -->\n"
 _CALL_OR_CONSTANT = re.compile(r"(?<![\w.])(?:(\w+)\.)?(\w+(?=\()|[A-Z]\w+)")

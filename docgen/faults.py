@@ -4,7 +4,7 @@ import re
 
 from docgen.fault_topics import MEANINGS, REMEDIES, TOPICS, Topic, topic_of
 from plait.doctor.fault_catalogue import declared
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 
 _FIELD = re.compile(r"\{(\w+)[^}]*\}")
 _COMMAND = re.compile(r"(?<![\w}])'([a-z][^']*)'(?!\w)")

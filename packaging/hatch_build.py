@@ -1,4 +1,4 @@
-"""A build hook of hatchling, which writes the checkout's commit into the package: see `plait.net.build`."""
+"""A build hook of hatchling, which writes the checkout's commit into the package: see `build.py`."""
 
 import shutil
 import subprocess

@@ -19,7 +19,7 @@ from tests.support.tiers import sized
 
 from plait.flows import trace
 from plait.lab.switch import SCHEMA
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.vswitch.types import USERSPACE
 
 # Examples have no deadline, because a busy machine can take longer for any of them. Every run draws the same
 # examples; `make check TESTS="tests/unit --hypothesis-profile=search"` draws others each time.

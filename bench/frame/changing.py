@@ -11,7 +11,7 @@ from plait.flows.address_numbers import ipv4_number
 from plait.intent import Intent
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Put

@@ -21,7 +21,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.swarm import Swarm, of_service
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from swarm import OVERLAY, PLAIT, STACK, STACKS, scale
 
 PEER, DEFAULT, FAST = "peer", "default", "on"

@@ -14,9 +14,9 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
-from plait.net.offloads import gather_segments
-from plait.net.vswitch.types import PortIo
+from plait.model.security.policy import Direction, Protocol
+from plait.net.devices.offloads import gather_segments
+from plait.net.ovs.vswitch.types import PortIo
 
 SIDES = ("left", "right")
 GROUP = "ends"

@@ -7,7 +7,7 @@ from typing import Protocol as Interface
 from frame.contender import Contender
 from frame.plait import Plait, plait_lab
 from plait.lab.lab import Lab
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 GROUP = "all"
 

@@ -18,7 +18,7 @@ from plait.lab import netns
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.offloads import checksum_offload_on
+from plait.net.devices.offloads import checksum_offload_on
 
 PORT = 5201
 """The port that the containers' filters leave open."""

@@ -32,9 +32,9 @@ from plait.agent.report.hosts import HostFailures, HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import Presence
 from plait.agent.switch.access import SwitchLink
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.entities import Endpoint, LiveHost, Port, Transport
-from plait.model.reachability import PROBES_HOSTS
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 from plait.model.view.records import Attachment, Change, Key, Tunnels
 from plait.reach.api import Interest
 from plait.reach.hosts import SharedHosts, living_hosts

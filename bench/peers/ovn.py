@@ -19,7 +19,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.vswitch.types import PortIo
+from plait.net.ovs.vswitch.types import PortIo
 
 PORTION = 100
 """Ports in one transaction."""

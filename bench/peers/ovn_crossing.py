@@ -10,7 +10,7 @@ from frame.crossing import GROUP, SIDES, Crossing, gateways, set_out
 from frame.pair import PORT
 from peers.ovn import MTU_BYTES, Ovn, ovn
 from plait.lab.endpoint import Endpoint
-from plait.net.vswitch.types import PortIo
+from plait.net.ovs.vswitch.types import PortIo
 
 ROUTER = "middle"
 

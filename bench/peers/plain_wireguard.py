@@ -12,7 +12,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.engine import Engine
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.net import namespaces, wireguard
+from plait.net.devices import namespaces, wireguard
 
 NETWORK = "routed"
 MTU_BYTES = 1420

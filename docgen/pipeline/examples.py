@@ -9,9 +9,9 @@ from plait.diagnose.path import TRACKED, Path, SimulatedHost, trace_from_outside
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import tcp
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import HostSnatAddresses, Publication, RouterGateway
-from plait.model.policy import Direction, Group, Protocol, Rule
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import HostSnatAddresses, Publication, RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Direction, Group, Protocol, Rule
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change, Neighbour, Tunnels, Uplinks

@@ -14,7 +14,7 @@ from tests.support.daemons.etcd import EtcdServer
 
 from plait.api.access.authentication import GUESSES_AT_ONCE
 from plait.api.running.job import MAX_COMMANDS_OF_CALLER
-from plait.cli.cluster.api import host_and_port
+from plait.cli.daemons.api import host_and_port
 from plait.lab.errors import LabError
 from plait.lab.waiting import wait_until
 from plait.model.checks import Invalid

@@ -13,11 +13,11 @@ from structlog.testing import capture_logs
 from tests.api.client import events
 from tests.support.log_hosts import ERR, OUT, frame, log_hosts
 
-from plait import own_modules
 from plait.api.access import tokens
 from plait.cli.main import run
 from plait.features.logs.api import MAX_REQUESTS_OF_TOKEN
 from plait.lab.waiting import wait_until
+from plait.runtime import own_modules
 
 pytestmark = pytest.mark.xdist_group("api")
 

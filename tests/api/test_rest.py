@@ -17,8 +17,8 @@ from plait.api.rest.operations import RestOperation
 from plait.api.running.stores import Precondition, versioned
 from plait.cli.main import cli
 from plait.intent import Intent, PortSpec
+from plait.model.cluster.pool import PoolMember
 from plait.model.codec import encode
-from plait.model.pool import PoolMember
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

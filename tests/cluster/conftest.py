@@ -21,8 +21,8 @@ from plait.cluster.etcd.etcd_members import EtcdMember, EtcdMembers
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates
 from plait.lab.recipes import ServerTls
+from plait.model.cluster.membership import Admission, ClusterSettings, host_of_user
 from plait.model.codec import decode, encode
-from plait.model.membership import Admission, ClusterSettings, host_of_user
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.etcd.admin import EtcdAdmin, Range

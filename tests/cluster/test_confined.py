@@ -37,16 +37,16 @@ from plait.intent.cluster.containers import Scope
 from plait.intent.commit import spares
 from plait.intent.errors import NotGranted
 from plait.intent.external.publishing import PortNumber
-from plait.model import fault_kinds
-from plait.model.applications import ApplicationService
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import CONFINES, Confinement, Grant
 from plait.model.codec import encode
+from plait.model.compose.applications import ApplicationService
+from plait.model.engines.label_needs import LabelReport
 from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost
-from plait.model.grants import CONFINES, Confinement, Grant
-from plait.model.label_needs import LabelReport
-from plait.model.mesh import MeshHost
-from plait.model.policy import Direction
+from plait.model.health import fault_kinds
+from plait.model.security.policy import Direction
 from plait.model.services import BackendHealth
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreUnavailable
 from plait.store.kinds import all_kinds, records_of

@@ -14,8 +14,8 @@ from plait.diagnose.status import overview
 from plait.features.alerts.records import RECEIVERS
 from plait.features.https.records import ROUTE
 from plait.intent.errors import NotGranted
+from plait.model.cluster.grants import CONFINES
 from plait.model.entities import SAFE_DEFAULTS
-from plait.model.grants import CONFINES
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
 from plait.store.follow import follow

@@ -17,8 +17,8 @@ from plait.cluster.files import Files
 from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
+from plait.model.cluster.membership import StoredJoinToken
 from plait.model.codec import encode
-from plait.model.membership import StoredJoinToken
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError
 from plait.store.reads import readable

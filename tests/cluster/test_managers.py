@@ -19,7 +19,7 @@ from plait.cluster.etcd import managing
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates, renewal
 from plait.intent.cluster.mesh_keys import switch_on
-from plait.model.mesh import Encryption
+from plait.model.underlay.mesh import Encryption
 from plait.store import keys
 from plait.store.api import Delete, StoreUnavailable
 from plait.store.etcd.admin import EtcdAdmin

@@ -11,8 +11,8 @@ from plait.cluster.admission.join_protocol import NotAdmitted
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates, renewal
 from plait.cluster.pki.ca_rotation import replace
+from plait.model.cluster.membership import ClusterSettings
 from plait.model.codec import encode
-from plait.model.membership import ClusterSettings
 from plait.store import keys
 from plait.store.api import Put
 

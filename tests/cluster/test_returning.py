@@ -12,7 +12,7 @@ from plait.cluster.recovery import returning
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.intent import Intent, PortSpec
-from plait.model.membership import Recovery
+from plait.model.cluster.membership import Recovery
 from plait.store import keys
 from plait.store.api import Delete, Put
 

@@ -23,9 +23,9 @@ from plait.cluster.files import Files
 from plait.cluster.pki import certificates, renewal
 from plait.cluster.recovery import returning
 from plait.cluster.recovery.standby import Copies
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
 from plait.store.reads import read_object

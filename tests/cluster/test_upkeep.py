@@ -7,12 +7,12 @@ from tests.support.daemons.etcd import EtcdServer
 
 from plait.cluster.etcd import upkeep
 from plait.diagnose.problems import reported_problems
+from plait.runtime.tasks import closed_after
 from plait.store.api import Put, StoreDenied, StoreError
 from plait.store.etcd.admin import EtcdAdmin
 from plait.store.etcd.client import Tls
 from plait.store.etcd.condition import Database
 from plait.store.etcd.driver import EtcdStore
-from plait.tasks import closed_after
 
 
 async def test_an_etcd_whose_history_has_used_up_its_quota_takes_writes_again(tmp_path) -> None:

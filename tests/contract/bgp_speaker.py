@@ -15,7 +15,7 @@ from tests.support.daemons.local_gobgp import PORT
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
-from plait.model.border import BGP_PORT
+from plait.model.routing.border import BGP_PORT
 
 _OPEN, _UPDATE, _NOTIFICATION, _KEEPALIVE = 1, 2, 3, 4
 _EVPN = bytes((0, 25, 0, 70))

@@ -20,7 +20,7 @@ from plait.reach.evpn.plane import EvpnReach
 from plait.reach.evpn.routes import Segment
 from plait.reach.evpn.segments import Segments
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 HOSTS = ("a", "b", "c", "d", "ghost")
 NETWORKS = ("n", "m", "mine", "other", "foreign")

@@ -16,7 +16,7 @@ from plait.reach.hosts import HostEvent, living_hosts
 from plait.reach.refusals import Refusals
 from plait.reach.several_planes import JoinedReach
 from plait.reach.watch import WatchReach
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.memory import MemoryStore

@@ -18,7 +18,7 @@ from plait.reach.evpn.gobgp import Gobgp
 from plait.reach.evpn.plane import EvpnReach
 from plait.reach.evpn.routes import MacRoute, Segment
 from plait.reach.evpn.segments import Segments
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 from .bgp_speaker import Speaker
 from .evpn_cluster import Leases, own_prefix, version

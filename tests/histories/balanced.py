@@ -6,7 +6,7 @@ Two services may have the same address, port, backend and slot: more than is all
 from hypothesis import strategies as st
 
 from plait.model.entities import FixedAddress
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
 from plait.model.view.records import Change, Number, ViewRecord
 from plait.model.view.view import SERVICE

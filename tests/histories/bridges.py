@@ -14,7 +14,7 @@ from ipaddress import ip_network
 from tests.histories.dockerd import Dockerd, Refused
 
 from plait.docker.driver.protocol import GENERIC
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 
 _DEFAULTS = {"Driver": "null", "Scope": "local", "IPAM": {"Driver": "default", "Config": []}}
 _DEFAULTS |= {"Options": {}, "Labels": {}, "Internal": False, "Attachable": False, "EnableIPv6": False}

@@ -26,9 +26,9 @@ from pathlib import Path
 from urllib.parse import parse_qs, unquote
 
 from plait.docker.driver.protocol import GENERIC, MAC, PUBLISHED
-from plait.net.host_links import HostLinks
-from plait.net.links import LinkUnusable
-from plait.net.unix_http import HttpError
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.links import LinkUnusable
+from plait.net.http.unix_http import HttpError
 
 PLAIN_IMAGE = "sha256:" + "0" * 64
 

@@ -13,8 +13,8 @@ from tests.support.restrictions import GROUPS, HOSTS, NETWORKS, SERVICES, Box, R
 
 from plait.intent import Intent, egress
 from plait.model import numbers
-from plait.model.policy import Direction, Group, Protocol, Rule
-from plait.model.verdict import Attempt, RemoteSets, judge
+from plait.model.security.policy import Direction, Group, Protocol, Rule
+from plait.model.security.verdict import Attempt, RemoteSets, judge
 from plait.operations.operation import Context
 from plait.operations.project import groups, networks, ports, qos, restrictions, rules
 from plait.store import keys

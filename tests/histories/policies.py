@@ -5,7 +5,7 @@ Few ids, ranks and ranges, so that rules say the same, overlap and share what th
 
 from hypothesis import strategies as st
 
-from plait.model.policy import Action, AddressEntry, Direction, Group, Logged, Protocol, Rule
+from plait.model.security.policy import Action, AddressEntry, Direction, Group, Logged, Protocol, Rule
 from plait.model.view.records import Change, Number, ViewRecord
 from plait.model.view.view import CONJUNCTION, POLICY
 

@@ -18,10 +18,10 @@ from tests.histories.test_stores import rush
 from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.withheld import WithheldEndpoints
 from plait.intent import Intent, egress
-from plait.model.applications import Machine
 from plait.model.codec import encode
+from plait.model.compose.applications import Machine
+from plait.model.compose.service_data import ServiceData
 from plait.model.entities import Endpoint, Health, LiveHost
-from plait.model.service_data import ServiceData
 from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Delete, Put, Snapshot

@@ -6,8 +6,8 @@ from tests.histories.test_containers import in_cluster
 
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
 from plait.intent import PortSpec
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.grants import Confinement
 from plait.model.view.records import Change
 
 NAMES = tuple(f"site{number}" for number in range(200))

@@ -12,10 +12,10 @@ from tests.support.tiers import sized
 from plait.agent.replica.own_ports import OwnPorts
 from plait.cluster.confinement.committing import Committer
 from plait.intent.errors import NotGranted
+from plait.model.cluster.grants import Confinement, Grant
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Port
-from plait.model.grants import Confinement, Grant
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Committed, KeyAt, Put
 from plait.store.kinds import CLAIM, COPY, has_trait, records_of

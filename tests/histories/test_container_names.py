@@ -4,7 +4,7 @@ import pytest
 from tests.histories.operated import on_site
 
 from plait.intent import audit
-from plait.model.dns_names import names_of_port
+from plait.model.networks.dns_names import names_of_port
 
 pytestmark = pytest.mark.ci
 

@@ -28,10 +28,10 @@ from plait.intent.commit import spares
 from plait.manifest.applying import Applier
 from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
-from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Network, Port
-from plait.model.external import Publication
+from plait.model.routing.border import BorderReport, ForeignMac
+from plait.model.routing.external import Publication
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Put, StoreError, StoreUnavailable

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from tests.trace.scenes.direct_scene import CLUSTER, HOSTS, NETWORKS, PORTS, link_of
 
 from plait.compile import Compiler, compile_all
-from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.underlay.direct import ConnectionEnds, DirectConnection
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, DirectHere, Uplinks
 from plait.model.view.view import DIRECT, View

@@ -10,7 +10,7 @@ from tests.histories.test_docker import VERSIONS, docker_host
 from tests.histories.test_stores import rush
 
 from plait.docker.driver.protocol import refusal
-from plait.net.links import LinkUnusable
+from plait.net.devices.links import LinkUnusable
 
 
 def on_host(scenario):

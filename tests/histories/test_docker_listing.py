@@ -18,7 +18,7 @@ from plait.frontends.engines.containers import Container, ContainerEndpoint, Mem
 from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import PortSpec
 from plait.intent.cluster.containers import read_containers
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 from plait.store import keys
 from plait.store.api import Delete, StoreDenied
 from plait.store.reads import read_below

@@ -14,7 +14,7 @@ from plait.docker.driver.endpoints import CREATED_WITHIN_S
 from plait.docker.driver.protocol import MAC
 from plait.intent import IntentError, PortSpec
 from plait.model.entities import AddressPair
-from plait.net.links import LinkUnusable
+from plait.net.devices.links import LinkUnusable
 from plait.store import keys
 from plait.store.api import Delete
 

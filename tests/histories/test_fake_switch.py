@@ -7,7 +7,7 @@ import pytest
 
 from plait.agent.switch.flows import actual, carry_out
 from plait.flows.flow import Flow, Group, Meter, flow
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.reconcile.switch import (
     DeleteFlow,
     DeleteGroup,

@@ -34,7 +34,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Port, Transport
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait.model.services import ServicePort
 from plait.model.view.records import Attachment, Change, Tunnels, Uplinks
 from plait.reach.watch import WatchReach

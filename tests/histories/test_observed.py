@@ -8,8 +8,8 @@ from tests.trace.declared import check
 
 from plait.apps.taps import DROP_CAUSES
 from plait.flows.flow import Flow
-from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
-from plait.model.policy import Protocol
+from plait.model.health.observation import Filter, LiveProbe, Observation, Selector, Verdict
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Change, Observed
 
 from .policies import GROUPS, PREFIXES

@@ -10,8 +10,8 @@ from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import POLICY
 from plait.model.entities import Network, Port
-from plait.model.policy import Group
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import Group
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import POLICY as POLICIES
 from plait.model.view.view import View

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from plait.compile import Compiler, compile_all
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
-from plait.model.policy import AddressEntry, Direction, Group, Protocol, Rule
+from plait.model.security.policy import AddressEntry, Direction, Group, Protocol, Rule
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change, ViewRecord
 from plait.model.view.view import View

@@ -12,9 +12,9 @@ from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
 from plait.compile import Compiler, compile_all
 from plait.model.entities import FixedAddress, LiveHost, Network
-from plait.model.external import HostSnatAddresses, RouterGateway
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.external import HostSnatAddresses, RouterGateway
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.model.services import BackendHealth, Declaration, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Number, Uplinks, ViewRecord

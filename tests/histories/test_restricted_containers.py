@@ -22,9 +22,9 @@ from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
 from plait.migrations.restrictions import migrate
 from plait.model.checks import is_alias
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.grants import Confinement
 from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Put

@@ -19,10 +19,10 @@ from plait.features.https.records import ROUTE
 from plait.features.https.states import overviews
 from plait.intent import InUse, audit
 from plait.intent.label_objects import end_all_unused, read_census
-from plait.model.applications import ApplicationService
+from plait.model.cluster.grants import Grant
 from plait.model.codec import encode
+from plait.model.compose.applications import ApplicationService
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.grants import Grant
 from plait.store import keys
 from plait.store.api import Delete, Put
 

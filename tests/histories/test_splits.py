@@ -24,10 +24,10 @@ from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.diagnose.status import overview
 from plait.intent import Intent
+from plait.model.cluster.membership import Admission, ClusterSettings, Recovery
 from plait.model.codec import encode
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.membership import Admission, ClusterSettings, Recovery
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
 from plait.store.api import Delete, Put

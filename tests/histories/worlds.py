@@ -19,9 +19,9 @@ from plait.model.entities import (
     Subnet,
     Transport,
 )
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.qos import Qos, TrafficDirection
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.networks.qos import Qos, TrafficDirection
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.security.policy import AddressEntry, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.metering import of_port
 from plait.model.view.records import (

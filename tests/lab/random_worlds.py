@@ -37,9 +37,9 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Network
-from plait.model.external import V6Egress
-from plait.model.host_uplink import is_host_uplink
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.routing.external import V6Egress
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.security.policy import Action, Direction, Protocol
 
 FIRST_SEED = int(os.environ.get("PLAIT_FIRST_SEED", "0"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("PLAIT_LAB_WORLDS", "2")))

@@ -21,9 +21,9 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
-from plait.net import links
-from plait.net.namespaces import inside
+from plait.model.security.policy import Direction, Protocol
+from plait.net.devices import links
+from plait.net.devices.namespaces import inside
 
 ROUNDS = 3
 PORT = {

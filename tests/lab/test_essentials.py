@@ -21,9 +21,9 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.model.services import Service, ServicePort
-from plait.net import build
+from plait.net.processes import build
 from plait.operations.cluster.hosts import host_row
 
 SERVER_PORT, CLOSED_PORT = 81, 82

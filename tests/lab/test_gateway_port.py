@@ -13,7 +13,7 @@ from tests.lab.test_trace import plait
 from plait.lab.answering import Answering
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
+from plait.model.networks.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.model.services import Check, HealthCheck
 
 GATEWAYS, BEYOND = ("10.0.0.1", "fd00:10::1"), ("192.0.2.7", "2001:db8::7")

@@ -21,7 +21,7 @@ from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 from plait.wire.internet import ETH_EXPERIMENTAL
 
 MACS = ("02:00:00:00:00:01", "02:00:00:00:00:02")

@@ -9,8 +9,8 @@ from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.waiting import wait_until
-from plait.net import netlink
-from plait.net.netlink_messages import ask, attribute
+from plait.net.ip import netlink
+from plait.net.ip.netlink_messages import ask, attribute
 
 pytestmark = pytest.mark.skipif(
     not uses_kernel_datapath(), reason="this kernel has no Open vSwitch: see `make kernel`"

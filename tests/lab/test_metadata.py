@@ -19,7 +19,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import METADATA_ADDRESSES
 from plait.lab.lab import Lab
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 V4, V6 = METADATA_ADDRESSES
 KEY = "ssh-ed25519 AAAAC3Nz anna@laptop"

@@ -18,8 +18,8 @@ from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
-from plait.net.vswitch.types import AFXDP_MTU_BYTES, PortIo
+from plait.model.security.policy import Direction, Protocol
+from plait.net.ovs.vswitch.types import AFXDP_MTU_BYTES, PortIo
 
 AF_XDP = 44
 V4, V6 = 28, 48

@@ -23,9 +23,9 @@ from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, client_socket, co
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Logged, Protocol
+from plait.model.security.policy import Action, Logged, Protocol
 from plait.model.services import ServicePort
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 from plait.wire.internet import PROTO_IGMP
 
 _KERNEL_SIZE = Path("/proc/sys/net/netfilter/nf_conntrack_max")

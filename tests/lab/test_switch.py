@@ -14,8 +14,8 @@ from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.net.isolation import is_sealed
-from plait.net.lent_sockets import ROOM_BYTES
+from plait.net.devices.isolation import is_sealed
+from plait.net.transport.lent_sockets import ROOM_BYTES
 
 HOST = "h1"
 IN_KERNEL = uses_kernel_datapath()

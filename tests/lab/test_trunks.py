@@ -14,7 +14,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, PortState
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 __all__ = ("addresses", "group", "rule")
 

@@ -21,7 +21,7 @@ from plait.lab.host import BRIDGE, UNDERLAY_BRIDGE, LabHost
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import run
+from plait.net.devices.namespaces import run
 from plait.store import keys
 from plait.store.api import Put
 

@@ -26,8 +26,8 @@ from tests.support.privileges import skip_unless_privileged
 
 from plait.lab.lab import uses_kernel_datapath
 from plait.lab.switch import SCHEMA
-from plait.net.stream import TlsFiles
-from plait.net.vswitch.types import KERNEL, USERSPACE
+from plait.net.ovs.vswitch.types import KERNEL, USERSPACE
+from plait.net.transport.stream import TlsFiles
 
 DATAPATH = KERNEL if uses_kernel_datapath() else USERSPACE
 """The datapath of the bridge that an agent takes over here."""

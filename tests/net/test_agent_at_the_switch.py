@@ -25,11 +25,11 @@ from plait.agent.switch.flows import FlowProgramming
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.flows.pipeline import Table
 from plait.model.entities import LiveHost, Network, Port, Transport
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 from plait.model.view.records import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
-from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import BridgeInfo, PlugFailure, Underlay
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import BridgeInfo, PlugFailure, Underlay
 from plait.wire.openflow.mods import FlushConnections
 from plait.wire.ovsdb.operations import OvsdbError
 

@@ -7,7 +7,7 @@ from tests.support.privileges import privileged
 
 COUNT = """
 import socket, subprocess
-from plait.net.conntrack import count_by_zone
+from plait.net.netfilter.conntrack import count_by_zone
 
 subprocess.run("ip link set lo up".split(), check=True)
 chain = "chain c { type filter hook output priority raw; ct zone set 7; ct state new; }"
@@ -30,7 +30,7 @@ def test_closed_connections_are_counted_apart() -> None:
 
 TRANSLATE = """
 import socket, subprocess
-from plait.net.conntrack import source_nat
+from plait.net.netfilter.conntrack import source_nat
 
 subprocess.run("ip link set lo up".split(), check=True)
 dnat = "chain d { type nat hook output priority -100; udp dport 81 dnat to 127.0.0.9:80; }"

@@ -19,9 +19,9 @@ from plait.features.dns.resolver.entries import SANDBOX, EntryChange, Sandbox
 from plait.features.dns.resolver.resolver import Resolver
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.servers import reply
-from plait.model.container_dns import JoinedNetwork, Upstream
-from plait.net.dns_redirect import DOCKER, redirect
-from plait.net.namespaces import CLONE_NEWNET
+from plait.model.engines.container_dns import JoinedNetwork, Upstream
+from plait.net.containers.dns_redirect import DOCKER, redirect
+from plait.net.devices.namespaces import CLONE_NEWNET
 
 LIMIT = 10
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -15,12 +15,15 @@ from plait.features.dns.guards import Guards
 from plait.features.dns.interception import Interception
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Intercepted
-from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Network, Port
-from plait.model.policy import CLOSED, Group
+from plait.model.security.policy import CLOSED, Group
 from plait.model.view.records import Change
-from plait.net import dns_redirect, dockerd, host_dns, namespaces
-from plait.net.dns_redirect import GuardRules
+from plait.net.containers import dns_redirect
+from plait.net.containers.dns_redirect import GuardRules
+from plait.net.devices import namespaces
+from plait.net.docker import dockerd
+from plait.net.ip import host_dns
 
 pytestmark = privileged
 GROUPS = (

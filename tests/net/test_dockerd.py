@@ -11,7 +11,7 @@ from tests.net.conftest import wait_for
 from tests.support.privileges import skip_unless_privileged
 
 from plait.docker.containers.roster import Roster
-from plait.net import dockerd
+from plait.net.docker import dockerd
 
 
 @pytest.fixture

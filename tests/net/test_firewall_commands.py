@@ -9,9 +9,9 @@ import pytest
 from tests.net.conftest import run
 
 from plait.cluster.machine.firewall import Firewall
+from plait.net.devices.namespaces import inside
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Needs, Opening
-from plait.net.namespaces import inside
 
 HOST, PEER = (f"firewall-{os.getpid()}-{of}" for of in ("host", "peer"))
 MESH = "wg-0a1b2c3d"

@@ -24,16 +24,16 @@ from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.firewall import HostFirewall
 from plait.doctor.checks import programs
 from plait.doctor.facts import Finding
-from plait.model.host_uplink import Listener
-from plait.model.policy import Protocol
-from plait.net import nftables
+from plait.model.routing.host_uplink import Listener
+from plait.model.security.policy import Protocol
+from plait.net.devices.namespaces import inside
 from plait.net.firewall import forward_rules, legacy, listing, moves
 from plait.net.firewall.matches import ACCEPT, Packet, Unnamed
 from plait.net.firewall.rules import decisions
 from plait.net.host_uplink import firewalls, forwarding
 from plait.net.host_uplink.link import DEVICE
 from plait.net.host_uplink.ruleset import TABLE, Guard, Ruleset, Target
-from plait.net.namespaces import inside
+from plait.net.netfilter import nftables
 
 DEVICES = {"far": "eth0", "vpn": "wg0", "bridged": "br-0a", "moved": DEVICE}
 HOST = f"forward-{os.getpid()}-host"

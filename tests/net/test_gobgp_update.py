@@ -9,7 +9,7 @@ import pytest
 
 from plait.features.border.daemon import Daemon
 from plait.features.border.speaker import Speaker
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 
 
 class Configuring(Exception):

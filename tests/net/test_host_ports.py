@@ -15,12 +15,12 @@ from tests.support.ports import free_port
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
 from plait.doctor.checks.switch import crowded_relay
-from plait.model.host_uplink import Listener
-from plait.model.policy import Protocol
-from plait.net import sockets
+from plait.model.routing.host_uplink import Listener
+from plait.model.security.policy import Protocol
 from plait.net.host_uplink import docker_dns, relay
 from plait.net.host_uplink.ruleset import Target
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
+from plait.net.transport import sockets
 
 
 def at(number: int, publication: str = "p1", protocol: Protocol = Protocol.TCP) -> HostPort:

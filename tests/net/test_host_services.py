@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from tests.support.privileges import skip_unless_privileged
 
-from plait.net import namespaces
-from plait.net.host_services import Place, ensure, place_of
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import KERNEL, SwitchChange, SwitchConfig
+from plait.net.devices import namespaces
+from plait.net.devices.host_services import Place, ensure, place_of
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import KERNEL, SwitchChange, SwitchConfig
 
 from .conftest import DATAPATH
 
@@ -110,8 +110,8 @@ def test_the_error_names_a_way_out_when_the_agent_may_not_make_namespaces(host: 
     if shutil.which("setpriv") is None:
         pytest.skip("setpriv is not installed (apt-get install util-linux)")
     program = (
-        "from plait.net.host_services import Place, ensure\n"
-        "from plait.net.namespaces import NamespaceUnusable\n"
+        "from plait.net.devices.host_services import Place, ensure\n"
+        "from plait.net.devices.namespaces import NamespaceUnusable\n"
         f"try: ensure(Place({host.place.namespace!r}, {host.place.device!r}))\n"
         "except NamespaceUnusable as error: print(error)\n"
     )

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from tests.support.reconfigurations import reconfigurations
 
-from plait.net import link_notices, links
-from plait.net.host_links import HostLinks
+from plait.net.devices import link_notices, links
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.link_notices import LinkNames
 from plait.net.host_uplink import link as uplink
-from plait.net.link_notices import LinkNames
-from plait.net.packet_sockets import listener
+from plait.net.ovs.packet_sockets import listener
 
 from .conftest import DATAPATH, run, wait_for
 

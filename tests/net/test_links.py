@@ -8,12 +8,12 @@ import pytest
 from tests.net.conftest import run
 
 from plait.features.fastpath.bpf.veth import FastPathLink, make_links
-from plait.net import links
+from plait.net.devices import links
+from plait.net.devices.isolation import is_sealed
+from plait.net.devices.namespaces import inside
+from plait.net.devices.offloads import FLUSH_AFTER_NS
 from plait.net.host_uplink import link as uplink
-from plait.net.isolation import is_sealed
-from plait.net.namespaces import inside
-from plait.net.netlink_messages import request_change
-from plait.net.offloads import FLUSH_AFTER_NS
+from plait.net.ip.netlink_messages import request_change
 
 HOST, CONTAINER, QUIET = (f"links-{os.getpid()}-{of}" for of in ("host", "container", "quiet"))
 """The third gets no late notices of other tests' links."""

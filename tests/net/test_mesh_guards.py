@@ -22,9 +22,9 @@ from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import MeshGuards
 from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.model.entities import LiveHost
-from plait.model.mesh import NEW_NETWORK
-from plait.net import links
-from plait.net.namespaces import NamespaceUnusable, inside
+from plait.model.underlay.mesh import NEW_NETWORK
+from plait.net.devices import links
+from plait.net.devices.namespaces import NamespaceUnusable, inside
 
 HOST = f"guards-{os.getpid()}"
 WAY = MeshPath("0a1b2c3d", "198.19.0.1", IPv4Network(NEW_NETWORK), is_userspace=False)

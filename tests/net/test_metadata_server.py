@@ -26,7 +26,7 @@ from plait.features.metadata.nova import MAX_ANSWER_BYTES, Nova
 from plait.flows.alias import LINK_LOCAL_INDEX, alias_v4, alias_v6
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.view.records import Attachment, Change
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 pytestmark = pytest.mark.lab
 

@@ -6,8 +6,8 @@ import select
 import pytest
 from tests.net.conftest import run
 
-from plait.net import nftables
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
+from plait.net.netfilter import nftables
 
 NAME = "inet plait-test"
 CHAIN = nftables.chain("come", ["udp dport { 1, 2 } drop"], hook="filter hook input priority 0")

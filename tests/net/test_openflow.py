@@ -12,11 +12,11 @@ import pytest
 from tests.support.openflow import delete_all_flows
 
 from plait.agent.switch.conntrack import conntrack_usage
-from plait.net import conntrack
-from plait.net.namespaces import inside
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import EVENTS_MAX, PACKETS_MAX, EventsLost, SwitchRefused, SwitchUnavailable
-from plait.net.vswitch.types import KERNEL
+from plait.net.devices.namespaces import inside
+from plait.net.netfilter import conntrack
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import EVENTS_MAX, PACKETS_MAX, EventsLost, SwitchRefused, SwitchUnavailable
+from plait.net.ovs.vswitch.types import KERNEL
 from plait.wire.openflow.actions import (
     apply,
     controller,

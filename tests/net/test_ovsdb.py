@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.stream import TlsFiles, Unreachable
+from plait.net.ovs.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.transport.stream import TlsFiles, Unreachable
 from plait.wire.ovsdb.jsonrpc import Reply, Request, Splitter, encode
 from plait.wire.ovsdb.operations import OvsdbError, delete, insert, mutate, require, select
 from plait.wire.ovsdb.replica import RowChange

@@ -8,8 +8,8 @@ import pytest
 
 from plait.agent.switch import underlay
 from plait.agent.switch.underlay import OwnAddress
-from plait.net import namespaces
-from plait.net.namespaces import run
+from plait.net.devices import namespaces
+from plait.net.devices.namespaces import run
 
 pytestmark = pytest.mark.lab
 

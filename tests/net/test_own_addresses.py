@@ -17,8 +17,9 @@ from plait.cluster.machine import addresses
 from plait.cluster.services import MachineError
 from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import Questions
-from plait.net import endpoint_mtu, links, own_addresses
-from plait.net.namespaces import inside
+from plait.net.devices import endpoint_mtu, links
+from plait.net.devices.namespaces import inside
+from plait.net.ip import own_addresses
 
 HOST, PEER = (f"addresses-{os.getpid()}-{of}" for of in ("host", "peer"))
 OWN = PUBLIC, IPV6, PRIVATE = "203.0.113.3", "2001:db8:3::1", "10.0.0.3"

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from plait.net import links
-from plait.net.namespaces import inside
-from plait.net.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes, request_change
-from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
+from plait.net.devices import links
+from plait.net.devices.namespaces import inside
+from plait.net.devices.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
+from plait.net.ip.netlink_messages import ACKNOWLEDGE, ask, attribute, attributes, request_change
 
 DEVICE, INTERFACE = f"ps{os.getpid()}", "eth0"
 RTM_GETLINK, RTM_SETLINK, IFLA_GSO_IPV4_MAX_SIZE = 18, 19, 63

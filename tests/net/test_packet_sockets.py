@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.lent_sockets import ROOM_BYTES, SO_RCVBUFFORCE
-from plait.net.packet_sockets import still_tuned, tune
+from plait.net.ovs.packet_sockets import still_tuned, tune
+from plait.net.transport.lent_sockets import ROOM_BYTES, SO_RCVBUFFORCE
 
 ETH_P_ALL = 3
 

@@ -15,9 +15,9 @@ from plait.agent.host_uplink.machine import UplinkMachine
 from plait.frontends.attachments import Attachments, other_end
 from plait.intent import Intent, PortSpec, egress
 from plait.model.entities import Endpoint
-from plait.net import links
-from plait.net.openflow import OpenFlowConnection
-from plait.net.ovsdb import OvsdbConnection
+from plait.net.devices import links
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.ovsdb import OvsdbConnection
 from plait.store.api import Store
 from plait.store.memory import MemoryStore
 

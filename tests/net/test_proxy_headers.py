@@ -21,7 +21,7 @@ from plait.features.https import caddyfile
 from plait.features.https.proxy import caddy_config
 from plait.features.https.proxy.caddy_config import Configuration, OwnCertificate, Route, Target
 from plait.features.https.settings import ProxySettings
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 HOST, NAME = f"headers-{os.getpid()}", "shop.example.com"
 CLIENT, CDN, LIE = "127.0.0.2", "127.0.0.3", "192.0.2.66"

@@ -12,10 +12,10 @@ from tests.net.conftest import run
 from plait.agent.engine import Engine
 from plait.agent.health.published import ROUNDS, START_S, PublishedListeners
 from plait.model.entities import Port, Problem
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Attachment, Change
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 NAMESPACE, ADDRESS = f"listeners-{os.getpid()}", "10.0.0.2"
 

@@ -20,16 +20,16 @@ from tests.support.libraries import PreloadedLibrary
 from tests.support.ports import free_port
 from tests.unit.features.encryption.test_mesh_relay import ONE, TWO, handshake
 
-from plait import own_modules
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import PID_FILE, HeldPorts
 from plait.features.encryption.contacts import Relays
-from plait.model.host_uplink import Listener
-from plait.model.policy import Protocol
-from plait.net import reexec
+from plait.model.routing.host_uplink import Listener
+from plait.model.security.policy import Protocol
 from plait.net.host_uplink import relay
 from plait.net.host_uplink.ruleset import Target
-from plait.net.process_id import ProcessId
+from plait.net.processes import reexec
+from plait.net.processes.process_id import ProcessId
+from plait.runtime import own_modules
 
 LOOPBACK = "127.0.0.1"
 TIMEOUT_S = 60
@@ -137,7 +137,7 @@ def install(folder: Path, name: str) -> Path:
     """Replace the Plait in a folder. Return a file that gets the pid of each process that imports it."""
     package, users = folder / "plait", folder / name
     shutil.rmtree(package, ignore_errors=True)
-    shutil.copytree(Path(own_modules.__file__).parent, package)
+    shutil.copytree(Path(own_modules.__file__).parents[1], package)
     with (package / "__init__.py").open("a") as source:
         source.write(f"import os\nprint(os.getpid(), file=open({str(users)!r}, 'a'), flush=True)\n")
     users.touch()

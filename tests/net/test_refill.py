@@ -20,7 +20,7 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet, exact_text
 from plait.flows.punt import Punt
 from plait.model.view.records import Key
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.reconcile.switch import Mod, PutFlow, key_of
 
 from .conftest import DATAPATH

@@ -8,13 +8,13 @@ import pytest
 
 from plait.controller.listener import HostConnections
 from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
-from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchUnavailable
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.stream import Unreachable
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import SwitchConfig
+from plait.model.cluster.pool import AgentlessHost
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchUnavailable
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import SwitchConfig
+from plait.net.transport.stream import Unreachable
 from plait.wire.ovsdb.operations import OvsdbError, update
 
 from .conftest import DATAPATH

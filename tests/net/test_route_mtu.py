@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.namespaces import inside
-from plait.net.netlink import route_mtu_bytes
+from plait.net.devices.namespaces import inside
+from plait.net.ip.netlink import route_mtu_bytes
 
 HOST = """
 ip link set lo up

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.stream import TcpTarget, TlsFiles, UnixTarget, Unreachable, dial, parse_target
+from plait.net.transport.stream import TcpTarget, TlsFiles, UnixTarget, Unreachable, dial, parse_target
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ from plait.agent.engine import Engine
 from plait.agent.switch.underlay import UnderlayNeighbours, resolve_next_hops
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels
-from plait.net import namespaces
-from plait.net.vswitch.types import USERSPACE
+from plait.net.devices import namespaces
+from plait.net.ovs.vswitch.types import USERSPACE
 
 from .conftest import DATAPATH, wait_for
 

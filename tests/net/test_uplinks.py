@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import KERNEL, USERSPACE, SwitchChange, SwitchConfig, UplinkPort
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import KERNEL, USERSPACE, SwitchChange, SwitchConfig, UplinkPort
 
 from .conftest import DATAPATH
 

@@ -12,15 +12,14 @@ from tests.support.tiers import sized
 from plait.agent.options.config import Config
 from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import Transport
-from plait.model.tunnels import Tunnel
-from plait.net import links
-from plait.net.appctl import AppctlError, appctl, control_socket
-from plait.net.netlink import has_kernel_datapath
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.stream import Unreachable
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.stale_taps import plan_stale_taps
-from plait.net.vswitch.types import (
+from plait.model.underlay.tunnels import Tunnel
+from plait.net.devices import links
+from plait.net.ip.netlink import has_kernel_datapath
+from plait.net.ovs.appctl import AppctlError, appctl, control_socket
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.stale_taps import plan_stale_taps
+from plait.net.ovs.vswitch.types import (
     KERNEL,
     Attachment,
     InterfaceProblem,
@@ -32,7 +31,8 @@ from plait.net.vswitch.types import (
     TunnelPort,
     UnderlayUnusable,
 )
-from plait.tasks import closed_after
+from plait.net.transport.stream import Unreachable
+from plait.runtime.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
 from .conftest import DATAPATH, wait_for
@@ -166,7 +166,7 @@ async def test_the_datapath_that_works_here_is_chosen(switch: Any) -> None:
 async def test_a_kernel_datapath_that_does_not_come_up_is_left_for_the_userspace_one(
     switch: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("plait.net.netlink.has_kernel_datapath", lambda: True)
+    monkeypatch.setattr("plait.net.ip.netlink.has_kernel_datapath", lambda: True)
     vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
     with pytest.raises(SwitchMisconfigured, match=r"datapath system: .*modprobe openvswitch"):
         await vswitch.ensure_bridge(SwitchConfig("br-int", datapath_type="system"))
@@ -461,7 +461,7 @@ async def test_a_restarted_database_ends_the_changes_and_a_new_connection_sees_t
 
 
 async def test_a_daemon_that_does_not_run_is_reported(switch: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("plait.net.vswitch.connection.SETTLE_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("plait.net.ovs.vswitch.connection.SETTLE_TIMEOUT_S", 0.1)
     switch.kill_vswitchd()
     vswitch = await Vswitch.over(await OvsdbConnection.connect(switch.target))
 

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from tests.net.test_vswitch_plan import Rows, inserted
 
-from plait.net.vswitch.peers import PEER_NUMBERS, peer_ofports, peers_met, peers_up, plan_peers
-from plait.net.vswitch.report import Report
-from plait.net.vswitch.types import PeerPort
+from plait.net.ovs.vswitch.peers import PEER_NUMBERS, peer_ofports, peers_met, peers_up, plan_peers
+from plait.net.ovs.vswitch.report import Report
+from plait.net.ovs.vswitch.types import PeerPort
 
 PEER, OTHER = PeerPort("h2", 200), PeerPort("h3", 200)
 NUMBERS = {"h2": (PEER_NUMBERS.first + 1, PEER_NUMBERS.first + 2)}

@@ -7,13 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.model.entities import Transport
-from plait.model.tunnels import Tunnel
-from plait.net.vswitch.index import RECORDED_IFINDEX, SwitchIndex
-from plait.net.vswitch.plan import PORT_NUMBERS, PlugPlan, plan_bridge, plan_plug, plan_unplug
-from plait.net.vswitch.report import Report
-from plait.net.vswitch.subports import subport_device, trunk_device
-from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports
-from plait.net.vswitch.types import (
+from plait.model.underlay.tunnels import Tunnel
+from plait.net.ovs.vswitch.index import RECORDED_IFINDEX, SwitchIndex
+from plait.net.ovs.vswitch.plan import PORT_NUMBERS, PlugPlan, plan_bridge, plan_plug, plan_unplug
+from plait.net.ovs.vswitch.report import Report
+from plait.net.ovs.vswitch.subports import subport_device, trunk_device
+from plait.net.ovs.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports
+from plait.net.ovs.vswitch.types import (
     Attachment,
     PlugFailure,
     PlugRequest,
@@ -225,7 +225,7 @@ def test_a_batch_gets_the_lowest_free_numbers_and_one_change_of_the_bridge(rows:
 
 def test_a_full_bridge_says_so_and_attaches_what_it_can(rows: Rows, monkeypatch: pytest.MonkeyPatch) -> None:
     space = type(PORT_NUMBERS)(1, 2)
-    monkeypatch.setattr("plait.net.vswitch.plan.PORT_NUMBERS", space)
+    monkeypatch.setattr("plait.net.ovs.vswitch.plan.PORT_NUMBERS", space)
 
     plan = plug(rows, *(PlugRequest(f"p{number}", f"tap{number}") for number in range(4)))
 

@@ -9,7 +9,7 @@ from tests.page.sites import MARKUP, Site, overflows
 from tests.support.listed_containers import CONTROLS, container, silent, stored, with_agent
 
 from plait.api.access import tokens
-from plait.model.container_records import PortRange
+from plait.model.engines.container_records import PortRange
 
 NOW = int(time.time())
 APP = {"project": "shop", "image": "shop-app:1", "started_at": NOW - 3 * 86400}

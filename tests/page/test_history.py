@@ -11,11 +11,11 @@ from tests.support import scenery
 
 from plait.features.alerts.model import Incident, JournalRecord
 from plait.features.alerts.records import JOURNAL
-from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
-from plait.model.applications import DataCopy
 from plait.model.codec import encode
+from plait.model.compose.applications import DataCopy
 from plait.model.entities import ContainerReport, Health, ServiceReport
-from plait.model.fault_kinds import HOST_DEAD, SERVICE_FAILED, SERVICE_UNHEALTHY
+from plait.model.health.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
+from plait.model.health.fault_kinds import HOST_DEAD, SERVICE_FAILED, SERVICE_UNHEALTHY
 from plait.store import keys
 from plait.store.api import Put
 

@@ -15,13 +15,13 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import NamedRestrictions
 from plait.intent.targets import Target
-from plait.model.accepted_problems import Acceptance, AcceptedProblems, object_of
-from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Health, PortState
-from plait.model.fault_kinds import SERVICE_UNHEALTHY, STALE_NAT
-from plait.model.policy import Action, Direction
-from plait.model.restrictions import Selector
+from plait.model.health.accepted_problems import Acceptance, AcceptedProblems, object_of
+from plait.model.health.fault_kinds import SERVICE_UNHEALTHY, STALE_NAT
+from plait.model.routing.border import BorderReport, ForeignMac
+from plait.model.security.policy import Action, Direction
+from plait.model.security.restrictions import Selector
 from plait.store import keys
 from plait.store.api import Delete, Put
 

@@ -16,7 +16,7 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 pytestmark = pytest.mark.lab
 

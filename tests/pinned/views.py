@@ -19,14 +19,14 @@ from plait.features.metadata.model import Metadata
 from plait.features.plugins.view import Plugin, Plugins
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
-from plait.model.direct import ConnectionEnds, DirectConnection
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import DEVICE_LINK_PREFIX, OtherNames, Port, Subnet
-from plait.model.grants import Confinement
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
-from plait.model.observation import Observation
-from plait.model.policy import Direction, Rule
-from plait.model.segments import DirectLink, DirectRange
+from plait.model.health.observation import Observation
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.security.policy import Direction, Rule
 from plait.model.services import Check, HealthCheck
+from plait.model.underlay.direct import ConnectionEnds, DirectConnection
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Arrival,

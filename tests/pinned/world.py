@@ -18,14 +18,14 @@ from plait.cli.main import run
 from plait.features.chains.model import MemberHealth
 from plait.features.chains.records import HEALTH
 from plait.intent import Intent
-from plait.model import host_uplink
+from plait.model.cluster.pool import AgentlessHost, Controller
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork, DockerPool
+from plait.model.engines.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, Health, LiveHost, PortState, PortStatus
-from plait.model.external import HostSnatAddresses
-from plait.model.mesh import MeshHost
-from plait.model.pool import AgentlessHost, Controller
+from plait.model.routing import host_uplink
+from plait.model.routing.external import HostSnatAddresses
 from plait.model.services import BackendHealth
+from plait.model.underlay.mesh import MeshHost
 from plait.model.view.announced import endpoint_of
 from plait.store import keys
 from plait.store.api import Put, Store

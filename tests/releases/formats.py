@@ -23,6 +23,7 @@ from tests.releases import readings
 from tests.releases.inputs import write_files
 from tests.releases.replay import LAST_RELEASE
 
+import plait
 from plait.agent import state_cache
 from plait.agent import state_cache_journal as journal
 from plait.agent.api import without_store
@@ -40,15 +41,22 @@ from plait.features.suggest import recording
 from plait.frontends.engines.containers import Container
 from plait.manifest.text import reading as manifest
 from plait.model import codec
-from plait.model.docker import DockerNetwork, MovedProject
 from plait.model.entities import Host, Port
-from plait.model.membership import Recovery
 from plait.net.firewall.openings import Opening
 from plait.net.host_uplink import docker_dns
 from plait.store import keys
 from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
+
+if plait.__version__ == "0.5.0":
+    from plait.model.docker import DockerNetwork, MovedProject
+    from plait.model.membership import Recovery
+    from plait.net.vswitch import saved_flows
+else:
+    from plait.model.cluster.membership import Recovery
+    from plait.model.engines.docker import DockerNetwork, MovedProject
+    from plait.net.ovs.vswitch import saved_flows
 
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
 _MAPS |= {"exits", "networks", "options", "own_addresses", "records", "silent_s"}
@@ -307,14 +315,15 @@ def _read_restarts(file: Path) -> Any:
 
 
 def _write_flows(folder: Path) -> bytes:
-    saved = import_module("plait.net.vswitch.saved_flows")
-    entries = saved.Entries(flows={b"key": saved.SavedFlow(b"drop", 1, "port")})
-    saved.Journal(folder / "flows", saved.Header(saved.FORMAT, "unix:/br-int.mgmt", "/"), entries).close()
+    entries = saved_flows.Entries(flows={b"key": saved_flows.SavedFlow(b"drop", 1, "port")})
+    saved_flows.Journal(
+        folder / "flows", saved_flows.Header(saved_flows.FORMAT, "unix:/br-int.mgmt", "/"), entries
+    ).close()
     return (folder / "flows").read_bytes()
 
 
 def _read_flows(file: Path) -> Any:
-    return repr(import_module("plait.net.vswitch.saved_flows").read(file))
+    return repr(saved_flows.read(file))
 
 
 def _flows_with_unknown_fields(data: bytes) -> bytes:
@@ -439,7 +448,7 @@ FORMATS = (
     Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts),
     Format(
         "br-int.flows",
-        "net.vswitch.saved_flows",
+        "net.ovs.vswitch.saved_flows",
         _write_flows,
         _read_flows,
         _replacing(b"format\x01", b"format\x02"),

@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 from tests.releases import inputs
 
+import plait
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
 from plait.cluster.admission import tokens
@@ -30,11 +31,16 @@ from plait.features.alerts.model import Receivers
 from plait.features.https import label as http_label
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import Container
-from plait.model.applications import DataCopy
-from plait.model.docker import DockerNetwork, MovedProject
 from plait.model.entities import Port
 from plait.plugin import Endpoint
 from plait.store import keys
+
+if plait.__version__ == "0.5.0":
+    from plait.model.applications import DataCopy
+    from plait.model.docker import DockerNetwork, MovedProject
+else:
+    from plait.model.compose.applications import DataCopy
+    from plait.model.engines.docker import DockerNetwork, MovedProject
 
 
 def unpacked(file: Path, scratch: Path) -> Path:

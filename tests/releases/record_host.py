@@ -80,7 +80,7 @@ _RUN = "docker run --detach --stop-signal=KILL --network shop_back"
 _ADMIT = """
 import asyncio, os
 from plait.model.codec import encode
-from plait.model.membership import Admission, ClusterSettings
+from plait.model.cluster.membership import Admission, ClusterSettings
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store

@@ -19,14 +19,15 @@ import plait.intent
 import plait.plugin
 from plait.api.resources import RESOURCES
 from plait.api.rest.operations import RestOperation
-from plait.cli.cluster.agent import OPTIONS
 from plait.cli.main import cli
 from plait.frontends.engines import labels
 from plait.store.memory import MemoryStore
 
 if plait.__version__ == "0.5.0":
+    from plait.cli.cluster.agent import OPTIONS
     from plait.doctor.document import declared
 else:
+    from plait.cli.daemons.agent import OPTIONS
     from plait.doctor.fault_catalogue import declared
 
 STORE_MODULES = ("api", "url", "limits", "interest", "remote", "remote.connection", "remote.store")

@@ -30,13 +30,13 @@ from plait.api.resources import RESOURCES
 from plait.apps.floating_relay import is_first_relay, relay_flows, relayed_floating_ip, relaying_routers
 from plait.compile import compile_all
 from plait.model import codec
-from plait.model.applications import Application
-from plait.model.container_records import ContainerRecord, PortRange
+from plait.model.compose.applications import Application
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.container_records import ContainerRecord, PortRange
 from plait.model.entities import LiveHost, Port
-from plait.model.expected_drops import ExpectedDrops
-from plait.model.external import FloatingAddress
-from plait.model.service_data import ServiceData
-from plait.model.uplinks import is_answering
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.uplinks import is_answering
+from plait.model.security.expected_drops import ExpectedDrops
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Uplinks
 from plait.store import keys

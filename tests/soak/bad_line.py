@@ -16,7 +16,7 @@ from plait.lab import netns
 from plait.lab.fabric import BRIDGE
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
-from plait.net.offloads import checksum_offload_on
+from plait.net.devices.offloads import checksum_offload_on
 
 _ETH_P_ALL = 3
 _LONGEST_WAIT_S = 0.05

@@ -29,7 +29,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.frontend import Frontend
 from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 from plait.store.open import open_store
 

@@ -24,9 +24,9 @@ from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
-from plait.net import links
+from plait.net.devices import links
 
 NETWORK = "steady"
 PING_EVERY_S, REQUEST_EVERY_S = 0.01, 0.1

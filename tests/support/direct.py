@@ -14,7 +14,7 @@ from functools import partial
 from plait.lab import fabric, netns
 from plait.lab.host import UNDERLAY_BRIDGE, LabHost
 from plait.lab.lab import Lab
-from plait.net.namespaces import run
+from plait.net.devices.namespaces import run
 
 _LINKS = (16, 17)
 NAT = "172.16.0.253", "fd00:16::fffd"

@@ -23,7 +23,7 @@ from plait.lab import netns
 from plait.lab.answering import Client, client_socket
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.networks.host_address import LINK_LOCAL_V4
 
 HTTPS, OTHER_PORT = 443, 8443
 PATIENCE_S = 10

@@ -4,7 +4,7 @@ import hashlib
 from typing import Any
 
 from plait.model.codec import encode
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import Health, Host, LiveHost
 from plait.store import keys
 from plait.store.api import Put

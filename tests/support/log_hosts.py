@@ -26,13 +26,13 @@ from msgspec.structs import replace
 from plait.features.logs import agent
 from plait.features.logs.options import LogOptions
 from plait.model.codec import encode
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import Health, Host, LiveHost
 from plait.net.docker.activation import EngineSocket
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store import keys
 from plait.store.api import Put, Store
 from plait.store.open import open_store
-from plait.tasks import closed_after, until_one_ends
 
 OUT, ERR = 1, 2
 

@@ -11,7 +11,7 @@ from plait.lab import fabric, netns
 from plait.lab.engine import DISK
 from plait.lab.lab import Lab
 from plait.lab.switch import run
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 
 
 def cut(lab: Lab, name: str, *, with_disk: bool = False) -> None:

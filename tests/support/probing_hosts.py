@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from plait.agent.health.echoes import ROUND_S
 from plait.agent.options.cluster import ClusterOptions
+from plait.model.cluster.reachability import HostReachability
 from plait.model.entities import LiveHost
-from plait.model.reachability import HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 
 ROUNDS = ceil(ClusterOptions.host_silence_s / ROUND_S)

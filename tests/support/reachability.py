@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from plait.lab.answering import family_of
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from plait.intent import Intent
 from plait.model.codec import decode, encode
-from plait.model.observation import Cause, End, Observation, Reason, Report, Sample, Stage, Verdict
-from plait.model.policy import Direction
+from plait.model.health.observation import Cause, End, Observation, Reason, Report, Sample, Stage, Verdict
+from plait.model.security.policy import Direction
 from plait.store import keys
 from plait.store.api import Put, Store
 

@@ -11,8 +11,8 @@ from plait.intent.commit.transactions import born
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, Health, LiveHost, Port, PortState, PortStatus
-from plait.model.external import HostSnatAddresses
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Delete, Put, Store

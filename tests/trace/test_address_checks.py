@@ -9,8 +9,8 @@ from plait.agent.health.probing import HealthProbe, checked_at
 from plait.flows.alias import FIRST_CHECK_PORT
 from plait.flows.trace import Delivered
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.host_uplink import PHYSICAL
-from plait.model.policy import Direction, Group, Protocol, Rule
+from plait.model.routing.host_uplink import PHYSICAL
+from plait.model.security.policy import Direction, Group, Protocol, Rule
 from plait.model.services import Backend, BackendCheck, Check, HealthCheck
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, HostServices, Uplinks

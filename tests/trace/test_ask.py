@@ -18,8 +18,8 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Dropped, Sent, Trace
 from plait.flows.tracker import Tracker
 from plait.model.entities import Endpoint, Port, Transport
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
-from plait.model.policy import Action, Direction, Group, Rule
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.security.policy import Action, Direction, Group, Rule
 from plait.model.view.records import Change
 
 ASKING = [Change(OnDemandNetwork, each, OnDemandNetwork(each)) for each in ("web", "db")]

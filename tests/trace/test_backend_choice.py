@@ -19,7 +19,7 @@ from plait.flows.flow import Flow
 from plait.flows.trace import Switch, Trace
 from plait.flows.tracker import Tracker
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress
+from plait.model.routing.external import FloatingAddress
 from plait.model.services import MAX_WEIGHT, Affinity
 from plait.model.view.records import Change
 

@@ -27,10 +27,10 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Delivered, End
 from plait.flows.tracker import ends_of as tracked_ends
 from plait.model.entities import FixedAddress, Network
-from plait.model.external import Publication, RouterGateway, V6Egress
-from plait.model.host_uplink import PHYSICAL
-from plait.model.policy import Protocol
-from plait.model.routers import Router, StaticRoute
+from plait.model.routing.external import Publication, RouterGateway, V6Egress
+from plait.model.routing.host_uplink import PHYSICAL
+from plait.model.routing.routers import Router, StaticRoute
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Uplinks

@@ -23,7 +23,7 @@ from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Dropped, End
 from plait.model.entities import Port
-from plait.model.policy import Direction, Group, Rule
+from plait.model.security.policy import Direction, Group, Rule
 from plait.model.view.records import Change
 
 from .test_gateway_hosts import OWN, OWN_MAC, router, watching

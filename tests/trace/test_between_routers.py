@@ -15,7 +15,7 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Trace
 from plait.model.entities import Transport
-from plait.model.routers import Router, router_mac
+from plait.model.routing.routers import Router, router_mac
 from plait.model.view.records import Change, RemotePrefix, RemoteRouter
 
 RACK, RACK_MAC = "172.16.0.99", "02:50:00:00:00:63"

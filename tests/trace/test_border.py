@@ -41,12 +41,12 @@ from plait.flows.packet import BROADCAST_MAC, Packet
 from plait.flows.pipeline import USUALLY_EMPTY, Table
 from plait.flows.punt import Punt, meter_of_asker
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
-from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
-from plait.model.containers import Egress, takes_default_route
+from plait.model.engines.containers import Egress, takes_default_route
 from plait.model.entities import FixedAddress, LiveHost, Network, Port, ReachMode, Subnet
-from plait.model.policy import Protocol
-from plait.model.route_targets import private_target
-from plait.model.routers import Router, router_mac
+from plait.model.routing.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.routing.route_targets import private_target
+from plait.model.routing.routers import Router, router_mac
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import renumber

@@ -26,10 +26,10 @@ from plait.features.border.imports import Imports, Scope, Underlay
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.trace import Answered, Delivered, Sent
-from plait.model.border import ForeignMac, ForeignVtep
 from plait.model.entities import AddressPair, Endpoint, Network, Port
-from plait.model.flooding import RESERVED
-from plait.model.route_targets import private_target
+from plait.model.networks.flooding import RESERVED
+from plait.model.routing.border import ForeignMac, ForeignVtep
+from plait.model.routing.route_targets import private_target
 from plait.model.view.records import Change
 from plait.reach.evpn.routes import Distinguishers, MacRoute, Route, Segment
 

@@ -10,10 +10,10 @@ from plait.features.border.model import Border
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.trace import Delivered, Sent
-from plait.model.border import ForeignMac, ForeignVtep
 from plait.model.entities import Network
-from plait.model.external import V6Egress
-from plait.model.routers import Router, StaticRoute
+from plait.model.routing.border import ForeignMac, ForeignVtep
+from plait.model.routing.external import V6Egress
+from plait.model.routing.routers import Router, StaticRoute
 from plait.model.view.records import Change
 
 from .test_gateway_hosts import OWN_MAC, router, world

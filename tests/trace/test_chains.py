@@ -35,8 +35,8 @@ from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
-from plait.model.policy import Action, Group, Protocol
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Action, Group, Protocol
 from plait.model.view.announced import endpoint_of
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change

@@ -40,8 +40,8 @@ from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Delivered, Trace
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.grants import Confinement, NetworkGrant
 from plait.model.view.records import Change
 from plait.store import keys
 from plait.wire.internet import TCP_ACK, TCP_SYN

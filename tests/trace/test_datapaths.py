@@ -15,7 +15,7 @@ from tests.trace.scenes.service_scene import Kept
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.compile import Compiler, compile_all
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 from plait.model.services import Check
 from plait.model.view.records import Change, HostServices
 

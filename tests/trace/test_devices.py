@@ -10,8 +10,8 @@ from plait.features.devices.priorities import CONFINED
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.trace import Dropped
-from plait.model.addresses import HOST_MACS
 from plait.model.entities import DEVICE_LINK_PREFIX, Endpoint, Network, Port
+from plait.model.networks.addresses import HOST_MACS
 from plait.model.view.records import Change
 
 

@@ -30,8 +30,8 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted
 from plait.intent.lookup.stored_view import GATEWAY_MAC, Stored
-from plait.model.direct import ConnectionEnds, DirectConnection
-from plait.model.segments import DirectLink, DirectRange
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.underlay.direct import ConnectionEnds, DirectConnection
 from plait.model.view.records import Change
 from plait.wire.internet import TCP_ACK
 

@@ -14,7 +14,7 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Sent
 from plait.model.entities import Network, Port
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.view.records import Change
 from plait.model.view.view import View
 

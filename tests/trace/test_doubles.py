@@ -8,8 +8,8 @@ from tests.trace.random_worlds.worlds import World
 from tests.trace.scenes.scene import VTEPS
 
 from plait.model.entities import FixedAddress, LiveHost, Network, Port, Subnet
-from plait.model.policy import Direction, Group, Protocol, Rule
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Direction, Group, Protocol, Rule
 
 PREFIXES = {"left": "fd00::/64", "middle": "fd00:0:0:1::/64", "right": "fd00::/64"}
 SIDES = {"left": Protocol.TCP, "right": Protocol.UDP}

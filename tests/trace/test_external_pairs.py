@@ -27,8 +27,8 @@ from tests.trace.scenes.cloud_scene import (
 )
 
 from plait.diagnose.why import Question, why
-from plait.model.external import V6Egress
-from plait.model.policy import Protocol
+from plait.model.routing.external import V6Egress
+from plait.model.security.policy import Protocol
 from plait.store.api import Put
 from plait.store.open import open_store
 

@@ -29,9 +29,9 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Dropped, Sent
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.entities import Endpoint, LiveHost, Port
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.uplinks import PROBES_GATEWAYS
+from plait.model.routing.uplinks import PROBES_GATEWAYS
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Uplinks
 

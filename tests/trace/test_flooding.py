@@ -12,9 +12,9 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Sent, Switch
-from plait.model.dhcp_options import turned_off
 from plait.model.entities import AddressPair, DhcpOption, FixedAddress, Port, Subnet, Transport
-from plait.model.flooding import FRAMES, RESERVED, is_within_pair
+from plait.model.networks.dhcp_options import turned_off
+from plait.model.networks.flooding import FRAMES, RESERVED, is_within_pair
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change
 

@@ -20,7 +20,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, End, Punted
 from plait.flows.trunk import trunk_end
 from plait.model.entities import DhcpOption, FixedAddress, FormerRole, FormerServer, Network, Port, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, HostServices, Uplinks

@@ -25,8 +25,8 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
 from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.model.entities import FixedAddress, LiveHost
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.routers import Router
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.routing.routers import Router
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Key, PeerPorts, PeerStates
 

@@ -26,9 +26,9 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
 from plait.flows.trace import Answered, Delivered, Dropped
 from plait.model.entities import Endpoint, FixedAddress, Network, Port, Subnet
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.policy import Action, Direction, Group, Rule
-from plait.model.routers import Router, RouterInterface, StaticRoute
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.routing.routers import Router, RouterInterface, StaticRoute
+from plait.model.security.policy import Action, Direction, Group, Rule
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.router_peers import peers

@@ -15,8 +15,8 @@ from plait.flows.packet import Packet
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Switch
 from plait.model.entities import FixedAddress, Subnet
-from plait.model.host_address import LINK_LOCAL_V4, LINK_LOCAL_V6
-from plait.model.policy import Protocol
+from plait.model.networks.host_address import LINK_LOCAL_V4, LINK_LOCAL_V6
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Check, HealthCheck, Service, ServicePort
 from plait.model.view.records import Change, HostServices, Key
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, UNREACHABLE, UNREACHABLE_V6

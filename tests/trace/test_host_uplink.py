@@ -17,7 +17,7 @@ from tests.trace.scenes.outside_scene import (
 
 from plait.flows.trace import Delivered
 from plait.model.entities import Network, Port
-from plait.model.host_uplink import PHYSICAL
+from plait.model.routing.host_uplink import PHYSICAL
 from plait.model.view.records import Change, RoutedSubnet, Uplinks
 
 from .test_outside import address, both, from_inside, from_outside, tcp

@@ -9,7 +9,7 @@ from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.trace import Delivered
 from plait.model.entities import Endpoint, Port, Transport
-from plait.model.policy import Direction, Group, Rule
+from plait.model.security.policy import Direction, Group, Rule
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change
 

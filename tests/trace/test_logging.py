@@ -22,7 +22,7 @@ from plait.flows.flow import Flow
 from plait.flows.pipeline import ASIDE, Table
 from plait.flows.punt import Punt
 from plait.model.entities import Port
-from plait.model.policy import Action, Direction, Group, Logged, Protocol, Rule
+from plait.model.security.policy import Action, Direction, Group, Logged, Protocol, Rule
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change
 

@@ -37,8 +37,8 @@ from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.flows.tracker import Tracker
 from plait.model.entities import LiveHost, Port
-from plait.model.external import V6Egress
-from plait.model.policy import Action, Group
+from plait.model.routing.external import V6Egress
+from plait.model.security.policy import Action, Group
 from plait.model.view.records import Change
 
 from .test_gateway_hosts import OWN, router, watching

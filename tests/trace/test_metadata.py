@@ -14,7 +14,7 @@ from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, End, Switch
 from plait.model.entities import Port
-from plait.model.policy import Action, Group
+from plait.model.security.policy import Action, Group
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, HostServices
 from plait.wire.internet import TCP_RST

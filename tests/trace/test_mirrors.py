@@ -26,8 +26,8 @@ from plait.flows.address_numbers import ipv4_number, mac_number, multicast_mac
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Sent
-from plait.model.collectors import collector
 from plait.model.entities import LiveHost, Port, Transport
+from plait.model.underlay.collectors import collector
 from plait.model.view.needs import needs
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, CollectorPorts

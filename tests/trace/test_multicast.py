@@ -19,13 +19,13 @@ from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.policy import Action, Group
-from plait.model.qos import Qos
-from plait.model.routers import Router, RouterInterface
+from plait.model.networks.qos import Qos
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Action, Group
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.internet import ETH_IPV4
 from plait.wire.openflow.actions import resubmit
 from plait.wire.openflow.mods import FlowCommand, FlowMod

@@ -15,7 +15,7 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.flow import Flow
 from plait.flows.trace import Delivered, Punted, Sent, Switch
 from plait.model.entities import Network, Transport
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change
 

@@ -14,7 +14,7 @@ from plait.features.observe.packets import EndpointIndex
 from plait.features.observe.watch import HostObservation
 from plait.flows.connection import FIRST
 from plait.flows.pipeline import Table
-from plait.model.observation import Filter, Observation, Selector
+from plait.model.health.observation import Filter, Observation, Selector
 from plait.model.view.records import Change, Observed
 from plait.wire.openflow.oxm import decode_match
 

@@ -39,9 +39,9 @@ from plait.apps.floating_association import LOOKUP_MAC
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import tcp
 from plait.flows.trace import Delivered
-from plait.model.external import V6Egress
-from plait.model.policy import Action
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import V6Egress
+from plait.model.security.policy import Action
 
 pytestmark = pytest.mark.ci
 

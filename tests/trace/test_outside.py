@@ -32,7 +32,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent
 from plait.flows.tracker import Tracker
 from plait.model.entities import AddressPair, Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
-from plait.model.external import (
+from plait.model.routing.external import (
     FIRST_SHARED_PORT,
     FloatingAddress,
     HostSnatAddresses,
@@ -40,8 +40,8 @@ from plait.model.external import (
     RouterGateway,
     V6Egress,
 )
-from plait.model.policy import Action, Direction, Group, Rule
-from plait.model.routers import Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Router, RouterInterface, StaticRoute
+from plait.model.security.policy import Action, Direction, Group, Rule
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Attachment,

@@ -30,9 +30,9 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.punt import Punt
 from plait.flows.trace import Delivered, Dropped
 from plait.model.entities import FixedAddress, Network, Subnet
-from plait.model.external import HostSnatAddresses, Publication, RouterGateway
-from plait.model.policy import Protocol
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import HostSnatAddresses, Publication, RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Declaration, Service, ServicePort
 from plait.model.view.records import Change, Neighbour, Uplinks
 

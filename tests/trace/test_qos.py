@@ -34,9 +34,9 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import Answered, Delivered, End, Sent, Step
 from plait.flows.tracker import Tracker
 from plait.model.entities import AddressPair, LiveHost, Network, Port
-from plait.model.external import FloatingAddress, Publication, RouterGateway, V6Egress
-from plait.model.qos import Qos
-from plait.model.routers import Router
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import FloatingAddress, Publication, RouterGateway, V6Egress
+from plait.model.routing.routers import Router
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Uplinks
 from plait.wire.openflow import parsed

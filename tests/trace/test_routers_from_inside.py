@@ -7,8 +7,8 @@ from plait.flows import packet as packets
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered
 from plait.model.entities import Network
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.routers import Router
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.routing.routers import Router
 from plait.model.view.records import Attachment, Change, Uplinks
 
 from .test_gateway_hosts import OWN, OWN_MAC, router, watching, world

@@ -33,7 +33,7 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch, Trace
 from plait.model.entities import Endpoint, Transport
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
 from plait.model.view.records import Attachment, Change, Key
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_instructions

@@ -31,8 +31,8 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, End, Punted, Sent, Switch
 from plait.flows.tracker import Tracker, ends_of
 from plait.model.entities import Endpoint, LiveHost
-from plait.model.policy import Protocol
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, Backend, Service, ServicePort
 from plait.model.view.records import Attachment, Change
 

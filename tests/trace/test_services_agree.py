@@ -34,7 +34,7 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import SwitchStep, expected_steps
 from plait.model.services import Affinity, Backend
 from plait.model.view.records import Change
-from plait.net.appctl import appctl
+from plait.net.ovs.appctl import appctl
 
 CONNECTIONS = 300
 _TARGET = re.compile(r"nat\(dst=\[?([0-9a-f.:]+?)\]?:8080\)")

@@ -26,7 +26,7 @@ from plait.flows.connection import ANSWER, FIRST
 from plait.intent.errors import NotFound
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.verdict import Attempt
+from plait.model.security.verdict import Attempt
 from plait.store.api import Store
 
 WORLDS = int(os.environ.get("PLAIT_WORLDS", sized(500, quick=50)))

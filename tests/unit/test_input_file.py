@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.unit.features.https.test_own_certificates import CA, CA_KEY, KEY, LEAF, pem
 
-from plait.input_file import load_authorities, load_key_pair, read_pem
+from plait.runtime.input_file import load_authorities, load_key_pair, read_pem
 
 
 def saved(folder: Path, certificate: bytes, key: bytes, encoding: str = "utf-8") -> tuple[Path, Path]:

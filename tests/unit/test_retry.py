@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from plait.retry import EAGER_RETRY_S, Reconnect, Retry
+from plait.runtime.retry import EAGER_RETRY_S, Reconnect, Retry
 
 
 def test_only_the_first_of_several_failures_is_a_warning() -> None:

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from plait.model.checks import Invalid
 from plait.model.messages import abridged
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait_kubernetes.objects import KINDS, MAX_TEXT, Cluster, Node, Object, Pod, Refusal
 
 log = structlog.get_logger("plait.kubernetes")

@@ -19,8 +19,8 @@ from plait.cluster.services import MachineError
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.operations.results import detailed
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store.api import StoreError
-from plait.tasks import closed_after, until_one_ends
 from plait_kubernetes import network, plugin
 from plait_kubernetes.api import NAME, SERVERS, Api, ApiFailed
 

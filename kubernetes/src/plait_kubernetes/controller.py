@@ -13,13 +13,13 @@ import structlog
 from plait.intent import Intent, IntentError, Stale
 from plait.model.codec import encode
 from plait.model.entities import Network, Problem, ProblemReport
-from plait.model.faults import first_problems
+from plait.model.health.faults import first_problems
 from plait.model.messages import abridged
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError
 from plait.store.election import Election, Term
-from plait.tasks import until_one_ends, wait_at_most
 from plait_kubernetes.api import Api, ApiFailed, Watches
 from plait_kubernetes.mirror import PREFIXES, LeaderStore, Mirror
 from plait_kubernetes.network import NETWORK, reporter

@@ -14,9 +14,9 @@ from typing import Any, TypeVar
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, Subnet
-from plait.model.external import Publication
-from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
-from plait.model.routers import RouterInterface
+from plait.model.routing.external import Publication
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.services import Backend, Service
 from plait.store.api import (
     ABSENT,

@@ -9,7 +9,7 @@ NetworkPolicy shop/db    security group k8s.shop.db
 import hashlib
 from base64 import b32encode
 
-from plait.model.policy import KUBERNETES
+from plait.model.security.policy import KUBERNETES
 from plait_kubernetes.objects import Metadata
 
 OWN = KUBERNETES

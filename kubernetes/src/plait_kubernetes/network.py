@@ -9,11 +9,11 @@ from plait.intent import Intent, IntentError, InUse, NotFound, Taken, egress
 from plait.intent.errors import some
 from plait.intent.lookup.listing import routers_on
 from plait.model import checks
-from plait.model.addresses import CLUSTER_IPS, PODS_NETWORK
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Ipv6Mode, Network, Problem, ProblemReport
-from plait.model.topology import span
+from plait.model.networks.addresses import CLUSTER_IPS, PODS_NETWORK
+from plait.model.routing.topology import span
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait_kubernetes import names

@@ -17,15 +17,15 @@ import msgspec
 
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.options.config import load
-from plait.cli.cluster import cni
-from plait.cli.cluster.config import set_agent_option
+from plait.cli.daemons.config import set_agent_option
+from plait.cli.engines import cni
 from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.frontends.host_networks import COMPONENT, interface_of, qualified
 from plait.model.checks import Invalid
-from plait.net import links
-from plait.net.files import replace_file
-from plait.tasks import closed_after
+from plait.net.devices import links
+from plait.net.disk.files import replace_file
+from plait.runtime.tasks import closed_after
 from plait_kubernetes import network, plugin
 from plait_kubernetes.api import Api, ApiFailed
 from plait_kubernetes.objects import PARENT_MAC

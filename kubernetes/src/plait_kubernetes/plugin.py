@@ -14,10 +14,10 @@ import msgspec
 from plait.frontends.cni.request import CniError, ErrorCode
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.net import links
-from plait.net.links import End, LinkUnusable, Route
-from plait.retry import Retry
-from plait.tasks import closed_after
+from plait.net.devices import links
+from plait.net.devices.links import End, LinkUnusable, Route
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import closed_after
 from plait_kubernetes.api import Api, ApiFailed
 from plait_kubernetes.objects import PARENT_MAC, SUBPORT, Pod, Subport
 

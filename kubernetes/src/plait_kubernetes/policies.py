@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from plait.model.checks import MAX_TITLE, Invalid
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait_kubernetes import names
 from plait_kubernetes.objects import (
     Cluster,

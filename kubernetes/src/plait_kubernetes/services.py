@@ -19,8 +19,8 @@ from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.host_uplink import Listener, listen_addresses
-from plait.model.policy import Protocol
+from plait.model.routing.host_uplink import Listener, listen_addresses
+from plait.model.security.policy import Protocol
 from plait.model.services import MAX_AFFINITY_S, MAX_SLOTS, Affinity, Orchestration, ServicePort
 from plait_kubernetes import names, objects
 from plait_kubernetes.objects import Cluster, Endpoint, EndpointSlice, Ref, Refusal, Service

@@ -37,6 +37,6 @@ registers it on creation, and reports changes after Neutron's commit, from any t
 the client receives the reason (`sync.refuse_impossible`).
 """
 
-from plait.host_packages import Needed, check_packages
+from plait.runtime.host_packages import Needed, check_packages
 
 check_packages("plait-neutron", Needed("neutron", "26", newest=29), Needed("neutron-lib", "3.18"))

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from neutron_lib.context import get_admin_context
 
-from plait.model.routers import StaticRoute
+from plait.model.routing.routers import StaticRoute
 from plait.store.memory import MemoryStore
 from plait_neutron.sync.problems import Problems
 from tests.l3.followed import Followed

@@ -6,7 +6,7 @@ import pytest
 from neutron_lib.context import get_admin_context
 from neutron_lib.plugins import directory
 
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 from tests.l3.followed import Followed
 
 

@@ -14,8 +14,8 @@ from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 
 from plait.intent import Intent
-from plait.model.external import RouterGateway
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import RouterGateway
 from plait.store import keys
 from plait.store.memory import MemoryStore
 from plait_neutron import sync

@@ -16,7 +16,7 @@ from plait.intent.services.service_spec import MAX_PORTS
 from plait.lab.errors import CommandError
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 from tests.cloud.cloud import PROJECT
 from tests.cloud.octavia import TENANT, listener
 from tests.lab.failures.test_unknown_store import held

@@ -9,7 +9,7 @@ from plait.lab.host import METADATA_ADDRESSES
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
-from plait.model.host_address import METADATA_V4
+from plait.model.networks.host_address import METADATA_V4
 from plait.wire.datagram import decode_datagram
 from plait.wire.dhcp import CLIENT_PORT, SERVER_PORT
 from tests.cloud.machine import Machine

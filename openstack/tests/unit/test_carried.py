@@ -14,7 +14,7 @@ from oslo_config import cfg
 
 from plait.intent.cluster.host_states import HostState
 from plait.model.entities import Host, LiveHost
-from plait.model.policy import Action, Group, Logged
+from plait.model.security.policy import Action, Group, Logged
 from plait_neutron.ml2.agents import agent_of, map_segments
 from plait_neutron.ml2.zones import offer_zones
 from plait_neutron.sync.audit import Audit

@@ -7,7 +7,7 @@ from plait.apps.backend_choice import select_group
 from plait.flows.pipeline import Table
 from plait.intent import Intent
 from plait.model.entities import LiveHost
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
 from plait.model.view.view import View

@@ -9,7 +9,7 @@ from neutron_lib.db import api as db_api
 from oslo_config import cfg
 
 from plait.intent.networks.qos import QosChange, QosTarget
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.report import differences
 from plait_neutron.sync.settler import Settler

@@ -28,12 +28,12 @@ from plait.agent.switch.flow_saving import FlowSaving
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.underlay import OwnAddress, UnderlayNeighbours, Vtep
 from plait.model.entities import Port
-from plait.model.mesh import Encryption
-from plait.net.host_services import place_of
-from plait.net.notify import Notifier
+from plait.model.underlay.mesh import Encryption
+from plait.net.devices.host_services import place_of
+from plait.net.processes.notify import Notifier
+from plait.runtime.tasks import closed_after
 from plait.store.api import Store
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 ChooseVtep = Callable[[Config, Store, Vtep], Awaitable[Vtep]]
 """Returns the host's end of tunnels in place of the plain one, before the driver exists."""

@@ -53,14 +53,14 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
 from plait.migrations.virtual_ips import EarlierVirtualIps
+from plait.model.cluster.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
 from plait.model.entities import SAFE_DEFAULTS, Endpoint, LiveHost, Port
-from plait.model.mesh import Encryption
 from plait.model.messages import Message
-from plait.model.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
-from plait.model.tunnels import OFFLOADS
+from plait.model.underlay.mesh import Encryption
+from plait.model.underlay.tunnels import OFFLOADS
 from plait.model.view.records import Key
-from plait.net import build
-from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
+from plait.net.ovs.vswitch.types import USERSPACE, BridgeInfo, Underlay
+from plait.net.processes import build
 from plait.reach.api import FOREIGN_HOST, Interest
 from plait.reach.opening import Plane
 from plait.store.api import Store

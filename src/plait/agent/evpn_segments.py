@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 from plait.agent.engine import Engine
 from plait.intent.errors import some
-from plait.model import fault_kinds
 from plait.model.entities import Network
-from plait.model.faults import Fault
-from plait.model.route_targets import private_target
-from plait.model.routers import Router, RouterInterface
-from plait.model.topology import span
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.route_targets import private_target
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
 from plait.model.view.view import View
 from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from plait.model import components, fault_kinds
 from plait.model.entities import NO_CONTAINERS, ContainerReport, Health, Problem, RunState
-from plait.model.faults import Fault
+from plait.model.health import components, fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message, abridged, remedy_of
 from plait.reach.refusals import Refusals
 
@@ -118,7 +118,7 @@ class Faults:
         )
 
     def set(self, source: str, *faults: Fault) -> None:
-        """Replace the faults of a source. `model/fault_kinds.py` declares their kinds."""
+        """Replace the faults of a source. `model/health/fault_kinds.py` declares their kinds."""
         self.replace(source, map(self.problem, faults))
 
     def refusals(self, source: str) -> Refusals:

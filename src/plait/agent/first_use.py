@@ -7,9 +7,9 @@ from typing import Any, NoReturn
 
 import structlog
 
-from plait import own_modules
 from plait.agent.api.calls import Handler
 from plait.agent.part import Part
+from plait.runtime import own_modules
 
 log = structlog.get_logger("plait.agent")
 

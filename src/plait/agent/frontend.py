@@ -24,7 +24,7 @@ from plait.intent import Intent, IntentError, NotFound, PortSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.recent import Recent
-from plait.net.host_links import HostLinks
+from plait.net.devices.host_links import HostLinks
 from plait.store import keys
 from plait.store.api import Store, StoreError, StoreUnavailable
 

@@ -19,10 +19,10 @@ from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, KeyKind
 from plait.model.view.view import View
-from plait.net.link_notices import LinkNames
-from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import PlugFailure, PlugRequest, Underlay
+from plait.net.devices.link_notices import LinkNames
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import PlugFailure, PlugRequest, Underlay
 
 P = TypeVar("P", bound="Part")
 

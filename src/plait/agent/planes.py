@@ -9,15 +9,15 @@ from msgspec.structs import replace
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.part import Part
-from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.mesh import Encryption
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
+from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import RemotePrefix
-from plait.net import programs
+from plait.net.processes import programs
 from plait.reach.api import ReachUnavailable, is_foreign
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions

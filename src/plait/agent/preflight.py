@@ -11,12 +11,12 @@ from urllib.parse import unquote
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.model.messages import Message
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.stream import Unreachable
+from plait.net.ovs.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.transport.stream import Unreachable
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import StoreError, split_notices
 from plait.store.open import open_store, split_url, without_password
-from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
 TIMEOUT_S = 15.0

@@ -15,9 +15,10 @@ import msgspec
 from plait.agent.faults import MAX_TEXT, Faults
 from plait.agent.options.config import Config
 from plait.agent.supervision import error_text
-from plait.model import fault_kinds, formats
+from plait.model import formats
+from plait.model.health import fault_kinds
 from plait.model.messages import abridged
-from plait.net.files import read_secret, write_secret
+from plait.net.disk.files import read_secret, write_secret
 
 REPEATED = 3
 WITHIN_S = 300.0

@@ -23,7 +23,7 @@ from plait.model.view.kinds import view_kinds
 from plait.model.view.records import Change, RemotePrefix, SparedPorts, ViewRecord
 from plait.model.view.view import ZONE, View
 from plait.reach.opening import Plane
-from plait.retry import LAST_RETRY_S, Retry
+from plait.runtime.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import KeyAt, Store
 from plait.store.identity import FollowedStore

@@ -17,8 +17,8 @@ import structlog
 from plait.agent.faults import Faults
 from plait.agent.log import without_passwords
 from plait.agent.part import CachePart, Part, Turn
-from plait.model import fault_kinds
-from plait.retry import Retry
+from plait.model.health import fault_kinds
+from plait.runtime.retry import Retry
 
 log = structlog.get_logger("plait.agent")
 

@@ -19,9 +19,9 @@ from plait.diagnose.live.model import AnySummary, Event, LiveCluster, visible_ev
 from plait.diagnose.live.summaries import visible
 from plait.diagnose.problems import AcceptedRow, ProblemRow, accepted_row, row_of
 from plait.diagnose.status import Overview, settled_overview
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import Store, StoreError, StoreUnavailable

@@ -15,9 +15,9 @@ from plait.api.hooks import FEATURE_API
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource
 from plait.model.entities import Network, Port, Subnet
-from plait.model.external import Publication, ReservedPorts
 from plait.model.numbers import Space
-from plait.model.routers import Router
+from plait.model.routing.external import Publication, ReservedPorts
+from plait.model.routing.routers import Router
 
 _ASK = "ask an admin"
 

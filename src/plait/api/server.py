@@ -26,11 +26,11 @@ from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
 from plait.model.messages import socket_text
-from plait.net.notify import Notifier
-from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
+from plait.net.processes.notify import Notifier
+from plait.net.transport.unix_socket import SocketUnusable, bound_at, sole_owner
 from plait.operations.operation import Context
+from plait.runtime.tasks import until_one_ends
 from plait.store.api import Store
-from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.api")
 

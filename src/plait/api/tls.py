@@ -21,10 +21,10 @@ from pathlib import Path
 from plait.cluster.files import Paths, RenewablePaths, write
 from plait.cluster.pki import certificates, inventory
 from plait.cluster.pki.inventory import Row
-from plait.input_file import load_key_pair
 from plait.migrations.api_certificate import SelfSignedCertificate
 from plait.model.checks import Invalid
-from plait.net import tls_server
+from plait.net.transport import tls_server
+from plait.runtime.input_file import load_key_pair
 
 LIFETIME_DAYS = 820
 """Apple's systems refuse a server's certificate that lasts longer than 825 days."""

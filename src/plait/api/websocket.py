@@ -22,8 +22,8 @@ from plait.api.http import AdmittedRequest, bearer_token, client_address, error_
 from plait.api.problems import EXPECTED, Malformed, Unavailable
 from plait.features import WEBSOCKETS, Hook
 from plait.operations.operation import Context
+from plait.runtime.tasks import until_one_ends
 from plait.store.api import Store
-from plait.tasks import until_one_ends
 
 MAX_MESSAGE_BYTES = 1 << 17
 

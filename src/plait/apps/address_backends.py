@@ -15,9 +15,9 @@ Otherwise they reach it only through the external network on which they arrived 
 from collections.abc import Iterator
 
 from plait.model.entities import Network
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.services import Backend, Service
-from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.packet_path import is_outward, longest_route, network_of, router_to
 from plait.model.view.records import ResolvedEndpoint

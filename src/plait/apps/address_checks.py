@@ -33,7 +33,7 @@ from plait.flows.registers import NETWORK, ROUTER
 from plait.flows.tables.admission import HostTable
 from plait.flows.tables.dnat import EnterBackendTable
 from plait.model.entities import Network
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.view import CHECK

@@ -58,12 +58,12 @@ from plait.flows.tables.load_balancer import (
     SlotTable,
 )
 from plait.flows.tables.routing import GatewayTable
-from plait.model.host_uplink import addresses_of
-from plait.model.policy import Protocol
 from plait.model.recent import memo
-from plait.model.routers import Router
+from plait.model.routing.host_uplink import addresses_of
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import host_prefix, span
+from plait.model.security.policy import Protocol
 from plait.model.services import ANY_PORT, Backend, BackendHealth, Service, ServicePort, passed_over
-from plait.model.topology import host_prefix, span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, goto, group, instructions, nat

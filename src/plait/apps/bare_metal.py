@@ -32,7 +32,7 @@ from plait.flows.tables.admission import ClassifyTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.switching import L2Table
 from plait.flows.trunk import trunk_end
-from plait.model.addresses import dhcp_server_mac, mac_of
+from plait.model.networks.addresses import dhcp_server_mac, mac_of
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions, output, set_field
 from plait.wire.openflow.oxm import match

@@ -30,7 +30,7 @@ from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, UNFRAGMENTED, bal
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
 from plait.flows.tables.load_balancer import HairpinTable, ServiceTable
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ANY_PORT
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, clone, ct, ct_clear, goto, instructions, nat

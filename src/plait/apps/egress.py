@@ -27,9 +27,9 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.flows.tables.routing import RouteTable
 from plait.flows.tables.snat import ExitNewTable, OutsideTable
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
-from plait.model.routers import Router
-from plait.model.topology import Route, span
+from plait.model.routing.external import HostSnatAddresses, uplink_mtu_bytes
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Route, span
 from plait.model.view.lens import Lens
 from plait.model.view.packet_path import external_routes
 from plait.model.view.records import ResolvedEndpoint

@@ -11,8 +11,8 @@ EXIT       from a local endpoint --> conntrack, in its port's NAT zone --> EXIT_
 EXIT_NEW   a reply to a request that another host has received --> tunnelled back to that host
 OUTSIDE    on-link --> the next hop is the destination; any other packet --> the external subnet's gateway
 
-The host uplink (`model/host_uplink.py`) is an external network on a private link to the host's kernel. It has
-two more kinds of flows:
+The host uplink (`routing/host_uplink.py`) is an external network on a private link to the host's kernel. It
+has two more kinds of flows:
 
 EXIT_NEW   a new connection to a tunnel or BGP port, or to this host's SNAT address on that link --> drop
 UPLINK     every packet --> the host's end of the link, whose MAC is fixed
@@ -33,12 +33,12 @@ from plait.flows.tables.admission import ClassifyTable, PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import GatewayTable
 from plait.flows.tables.snat import ExitNewTable, ExitTable, OutsideTable, UplinkTable
-from plait.model.border import BGP_PORT
 from plait.model.entities import LiveHost, Network, Subnet
-from plait.model.external import ours, uplink_mtu_bytes
-from plait.model.host_uplink import GATEWAY_MAC, is_closed, is_host_uplink, tunnel_ports
-from plait.model.policy import Protocol
-from plait.model.topology import span
+from plait.model.routing.border import BGP_PORT
+from plait.model.routing.external import ours, uplink_mtu_bytes
+from plait.model.routing.host_uplink import GATEWAY_MAC, is_closed, is_host_uplink, tunnel_ports
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import gateway_hosts
 from plait.wire.internet import PROTO_GRE, PROTO_TCP, PROTO_UDP

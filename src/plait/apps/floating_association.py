@@ -34,9 +34,9 @@ from plait.flows.matches import ETH_TYPES, NEW, UNFRAGMENTED, Fields, in_state, 
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, IS_ONGOING, NETWORK, ROUTER
 from plait.flows.tables.snat import ExitNewTable, ExitTable, LeaveTable
-from plait.model.external import RouterGateway
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import (

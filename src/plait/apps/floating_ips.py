@@ -50,10 +50,10 @@ from plait.flows.registers import NETWORK, ROUTER
 from plait.flows.tables.dnat import EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
-from plait.model.addresses import mac_of
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication
-from plait.model.routers import Router
+from plait.model.networks.addresses import mac_of
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.routers import Router
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, instructions, nat, output, resubmit, set_field
 from plait.wire.openflow.oxm import match

@@ -1,4 +1,4 @@
-"""Gateway hosts relay the floating IPs of hosts without a working uplink (`model/uplinks.py`).
+"""Gateway hosts relay the floating IPs of hosts without a working uplink (`model/routing/uplinks.py`).
 
 Such a gateway host is a relay: it forwards the floating IP's packets between its own uplink and a tunnel to
 the endpoint's host. Their marker in the tunnel is `RELAYED_MAC`. The flows by OpenFlow table:
@@ -28,10 +28,10 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.flows.tables.dnat import EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitTable, OutsideTable
 from plait.model.entities import LiveHost, Network
-from plait.model.external import FloatingAddress
-from plait.model.routers import Router
-from plait.model.topology import span
-from plait.model.uplinks import relays_of
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
+from plait.model.routing.uplinks import relays_of
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import gateway_hosts
 from plait.wire.openflow.actions import apply, goto, group, instructions, set_field

@@ -1,6 +1,6 @@
 """Flooding of broadcasts and unknown unicast to ports with unknown addresses, like OVN's address `unknown`.
 
-A network without a port with unknown addresses (`model/flooding.py`) has none of these flows. Such a port
+A network without a port with unknown addresses (`networks/flooding.py`) has none of these flows. Such a port
 "accepts all frames" if it has no port security, and so no security groups.
 
     RESOLVE   an ARP or ND request that this host can't answer --> L2, and on an overlay also the agent
@@ -46,10 +46,10 @@ from plait.flows.registers import NETWORK, OUT_PORT, POLICY
 from plait.flows.tables.admission import PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.switching import CopiesTable, L2Table
-from plait.model.dhcp_options import is_served
 from plait.model.entities import Network
-from plait.model.flooding import FRAMES, REQUESTS
-from plait.model.qos import TrafficDirection
+from plait.model.networks.dhcp_options import is_served
+from plait.model.networks.flooding import FRAMES, REQUESTS
+from plait.model.networks.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions, resubmit

@@ -41,9 +41,9 @@ from plait.flows.tables.admission import ClassifyTable
 from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitNewTable, ExitTable, LeaveTable
 from plait.model.entities import LiveHost, Network
-from plait.model.external import UNIQUE_LOCAL, RouterGateway, V6Egress
-from plait.model.routers import Router
-from plait.model.uplinks import by_preference
+from plait.model.routing.external import UNIQUE_LOCAL, RouterGateway, V6Egress
+from plait.model.routing.routers import Router
+from plait.model.routing.uplinks import by_preference
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
 from plait.wire.openflow.actions import (

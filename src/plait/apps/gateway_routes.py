@@ -33,11 +33,11 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterSlotTable, EnterTable
 from plait.flows.tables.snat import LeaveTable, UplinkTable
 from plait.flows.tables.switching import L2Table
-from plait.model.addresses import mac_of
 from plait.model.entities import Network
-from plait.model.external import RouterGateway
-from plait.model.routers import Router
-from plait.model.topology import Route, span
+from plait.model.networks.addresses import mac_of
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Route, span
 from plait.model.view.lens import Lens
 from plait.model.view.packet_path import inward_routes
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_field

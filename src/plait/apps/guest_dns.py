@@ -30,7 +30,7 @@ from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.zones import nat_zone
 from plait.model import checks
 from plait.model.entities import FormerRole, Subnet
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import (
     apply,

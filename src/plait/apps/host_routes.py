@@ -42,10 +42,10 @@ from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import GatewayTable, RouteTable
 from plait.flows.tables.snat import ExitNewTable, OutsideTable
 from plait.flows.zones import nat_zone
-from plait.model.host_address import METADATA_V4
-from plait.model.host_uplink import is_host_uplink
-from plait.model.routers import RouterInterface
-from plait.model.topology import span
+from plait.model.networks.host_address import METADATA_V4
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.routing.routers import RouterInterface
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint, RoutedSubnet
 from plait.wire.internet import PROTO_FRAGMENT

@@ -9,7 +9,7 @@ the host (`flows/alias.py`).
     from the host services       HOST: the destination alias becomes the address --> the endpoint
 
 The translation is stateless, so a restart loses nothing. The resolver replies from the address that was
-queried, and health checks come from an address that the endpoint can reach (`model/host_address.py`).
+queried, and health checks come from an address that the endpoint can reach (`networks/host_address.py`).
 These packets bypass security groups, except for the health checks of backends given by address.
 """
 
@@ -44,9 +44,9 @@ from plait.flows.registers import NETWORK, OUT_PORT
 from plait.flows.tables.admission import ClassifyTable, HostTable, PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.model.entities import Network
-from plait.model.host_address import RESOLVERS, checked_from, dns_addresses, link_local, resolver_of
-from plait.model.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
-from plait.model.policy import Protocol
+from plait.model.networks.host_address import RESOLVERS, checked_from, dns_addresses, link_local, resolver_of
+from plait.model.routing.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint

@@ -17,9 +17,9 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Network
-from plait.model.external import RouterGateway
-from plait.model.routers import Router, RouterInterface
-from plait.model.topology import span
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, set_field

@@ -27,9 +27,9 @@ from plait.apps.ingress import egress_gateways
 from plait.flows.alias import SNAT_INDEX, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens

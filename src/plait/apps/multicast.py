@@ -54,11 +54,11 @@ from plait.flows.priority import Priority
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, OVERSIZE, ROUTER
 from plait.flows.tables.routing import GatewayTable
 from plait.flows.tables.switching import CopiesTable, L2Table
-from plait.model.addresses import is_routable_group
 from plait.model.entities import Network
-from plait.model.flooding import RESERVED
-from plait.model.qos import TrafficDirection
-from plait.model.routers import RouterInterface
+from plait.model.networks.addresses import is_routable_group
+from plait.model.networks.flooding import RESERVED
+from plait.model.networks.qos import TrafficDirection
+from plait.model.routing.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import (

@@ -48,7 +48,7 @@ from plait.flows.tables.output import DeliverTable
 from plait.flows.tables.routing import NeighbourTable
 from plait.flows.tables.snat import ExitTable, LeaveTable, OutsideTable
 from plait.model.entities import Network
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.wire.internet import (
     ECHO_REPLY,
     ECHO_REPLY_V6,

@@ -42,9 +42,9 @@ from plait.flows.tables.observation import (
 )
 from plait.flows.tables.output import DeliverTable
 from plait.model.entities import Endpoint, Port
-from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
-from plait.model.policy import Protocol
-from plait.model.slots import port_prefixes
+from plait.model.health.observation import Filter, LiveProbe, Observation, Selector, Verdict
+from plait.model.security.policy import Protocol
+from plait.model.security.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key, Observed
 from plait.model.view.view import View

@@ -67,8 +67,8 @@ from plait.flows.tables.dnat import EnterTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.snat import UplinkTable
 from plait.flows.tables.switching import L2Table
-from plait.model.addresses import mac_of
 from plait.model.entities import Ipv6Mode, Network
+from plait.model.networks.addresses import mac_of
 from plait.model.view.lens import Lens
 from plait.wire.internet import MLD_QUERY
 from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, goto, output, set_field

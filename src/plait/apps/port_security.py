@@ -54,8 +54,8 @@ from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.tables.admission import ClassifyTable, PortSecurityTable
 from plait.flows.trunk import TAGGED, trunk_end
 from plait.flows.zones import nat_zone
-from plait.model.flooding import REQUESTS
-from plait.model.qos import TrafficDirection
+from plait.model.networks.flooding import REQUESTS
+from plait.model.networks.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETH_ARP, ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES, MLD_V2_REPORT

@@ -89,8 +89,8 @@ from plait.flows.tables.dnat import (
 from plait.flows.tables.snat import ExitNewTable, ExitTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint

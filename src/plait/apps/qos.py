@@ -17,10 +17,10 @@ from plait.apps.ingress import Egress, egress_gateways
 from plait.flows.flow import Flow, Meter
 from plait.flows.registers import OUT_PORT
 from plait.flows.tables.output import DeliverTable
-from plait.model.external import FloatingAddress, uplink_mtu_bytes
-from plait.model.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.networks.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
+from plait.model.routing.external import FloatingAddress, uplink_mtu_bytes
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.metering import of_floating, of_port, of_router
 from plait.model.view.records import ResolvedEndpoint

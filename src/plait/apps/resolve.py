@@ -23,7 +23,7 @@ from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6, POLICY
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import NeighbourTable
-from plait.model.flooding import FRAMES
+from plait.model.networks.flooding import FRAMES
 from plait.model.recent import memo
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions, set_field

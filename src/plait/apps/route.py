@@ -64,9 +64,9 @@ from plait.flows.tables.admission import ClassifyTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import GatewayTable, RouteTable
 from plait.model.entities import Network
-from plait.model.host_address import resolver_of
-from plait.model.routers import router_mac, segment_between
-from plait.model.topology import Hop, Route, span
+from plait.model.networks.host_address import resolver_of
+from plait.model.routing.routers import router_mac, segment_between
+from plait.model.routing.topology import Hop, Route, span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_FRAGMENT
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move, multipath, set_field

@@ -45,9 +45,9 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import SCREEN_METER, UNDERLAY, Punt, punt
 from plait.flows.registers import LOOKUP, NETWORK
 from plait.flows.tables.admission import ClassifyTable, ScreenTable
-from plait.model.external import Publication
-from plait.model.grants import Confinement
-from plait.model.policy import Protocol
+from plait.model.cluster.grants import Confinement
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.model.view.screening import grant_in
 from plait.wire.internet import ETHERNET_HEADER_BYTES, TCP_ACK, TCP_SYN

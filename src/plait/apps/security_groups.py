@@ -20,7 +20,7 @@ by id if none logs.
 
 A member's address matches only within its routing domain (the networks that routers join), so that tenants
 with equal addresses stay apart. A prefix of an address group matches in all networks. The address of a member
-on a physical network also matches in the other networks of its VRF (`model/vrfs.py`).
+on a physical network also matches in the other networks of its VRF (`model/routing/vrfs.py`).
 
 VRRP, OSPF and RIP use link-local addresses over IPv6. So if a member has joined such a protocol's multicast
 group, its link-local addresses match, too, in its own network. Operating systems choose these addresses
@@ -64,12 +64,12 @@ from plait.flows.registers import DECISION, DOMAIN, NETWORK, POLICY
 from plait.flows.tables.egress_rules import EgressLogTable, EgressRulesTable, EgressTable
 from plait.flows.tables.ingress_rules import IngressLogTable, IngressRulesTable
 from plait.model.entities import Network
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
-from plait.model.slots import Slot, other_side, slots_of
-from plait.model.topology import span
-from plait.model.verdict import default_of
+from plait.model.routing.topology import span
+from plait.model.routing.vrfs import home_in_vrf
+from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
+from plait.model.security.slots import Slot, other_side, slots_of
+from plait.model.security.verdict import default_of
 from plait.model.view.lens import Lens, Policy
-from plait.model.vrfs import home_in_vrf
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions, resubmit
 from plait.wire.openflow.oxm import match, match_by

@@ -65,7 +65,7 @@ from plait.flows.registers import NETWORK, OUT_PORT
 from plait.flows.tables.load_balancer import BackendTable, HairpinTable, ServiceTable
 from plait.flows.tables.output import HandshakeTable, RefusalTable, RestoreTable
 from plait.flows.tables.snat import LeaveTable
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ANY_PORT, Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN

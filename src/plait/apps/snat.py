@@ -50,10 +50,10 @@ from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import ours
-from plait.model.host_uplink import is_host_uplink
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.routing.external import ours
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, nat, set_field
 from plait.wire.openflow.oxm import Value, match

@@ -25,8 +25,8 @@ from plait.flows.punt import Punt
 from plait.flows.reasons import asks_for_own_address
 from plait.flows.registers import CAUSE, OVERSIZE, TAP
 from plait.flows.tables.admission import PortSecurityTable
-from plait.model.observation import Cause, Reason
-from plait.model.policy import Direction, Rule
+from plait.model.health.observation import Cause, Reason
+from plait.model.security.policy import Direction, Rule
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.wire.openflow.actions import clone, decode_instructions, goto, resubmit

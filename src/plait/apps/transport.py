@@ -38,7 +38,7 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, TUNNEL_PORT
 from plait.flows.tables.admission import ClassifyTable, PeersTable
 from plait.flows.tables.output import EncapsulateTable, TransportTable
 from plait.model.entities import Network, Transport
-from plait.model.tunnels import OFFLOADS
+from plait.model.underlay.tunnels import OFFLOADS
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_TCP
 from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, output, set_field

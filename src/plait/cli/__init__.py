@@ -3,15 +3,24 @@
 Most commands are operations of `plait.operations`, which the API offers, too. The commands in this package
 work with the machine on which they are typed.
 
-main.py       all commands by name, and exit codes
-commands.py   groups of commands, an operation as a command, and the declaration of other commands
-session.py    options that every command has: store, project, output
-output.py     results as tables, JSON and YAML
+What all commands share
+    main              all commands by name, and exit codes
+    commands          groups of commands, an operation as a command, and the declaration of other commands
+    session           options that every command has: store, project, output
+    output            results as tables, JSON and YAML
+    progress          a line on the terminal while a command takes long
+    interrupts        signals, which end a command as Ctrl-C does
+    repeated_options  refuses two values for one setting
+    suggestions       remedies for a mistyped command or option
+    without_store     answers from the agent's view while the store is unreachable
 
-lab.py        hosts on this machine
-manifests.py  `validate`, `schema`, and the questions of `apply`
-port_plug.py  `port plug` and `port unplug`
-cluster/      this host's membership, its daemons and its container engines; moving the store
-diagnose/     `doctor`, `bundle` and `metrics`
-remote/       commands that run on the API's server
+The commands
+    project/          commands for a project's objects that need this machine or a terminal
+    cluster/          this host's membership, the managers, and moving the store
+    daemons/          the agent, the controller and the API server, and their configuration
+    engines/          Docker, podman and CNI
+    diagnose/         `doctor` and `bundle`
+    remote/           commands that run on the API's server
+    lab               hosts on this machine
+    completion        the shell's completion
 """

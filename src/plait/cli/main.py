@@ -32,8 +32,8 @@ FAILED, WRONG_USAGE, INTERRUPTED = 1, 2, 130
 _CORE_COMMANDS = {
     "network": ("operations.project.networks", "Layer-2 networks: create, list, show, set, delete."),
     "subnet": ("operations.project.subnets", "IP prefixes of networks, with DHCP settings."),
-    "port": ("cli.port_plug", "Network ports of containers and VMs."),
-    "router": ("cli.routers", "Routers between subnets, with SNAT and peering."),
+    "port": ("cli.project.port_plug", "Network ports of containers and VMs."),
+    "router": ("cli.project.routers", "Routers between subnets, with SNAT and peering."),
     "floating": ("operations.project.external", "Floating IPs: external addresses of single ports."),
     "publish": ("operations.project.external", "Publish a TCP or UDP port to the outside (DNAT)."),
     "unpublish": ("operations.project.external", "Remove published ports."),
@@ -51,14 +51,14 @@ _CORE_COMMANDS = {
     "application": ("operations.project.applications", "Compose projects, and the hosts of their services."),
     "ps": ("operations.project.containers", "List the containers of all hosts. See also 'plait logs'."),
     "project": ("operations.project.projects", "List projects, and count their objects."),
-    "apply": ("cli.manifests", "Make the project match YAML or JSON files."),
+    "apply": ("cli.project.manifests", "Make the project match YAML or JSON files."),
     "diff": ("operations.project.manifests", "Show what 'apply' would change."),
-    "validate": ("cli.manifests", "Check files for 'apply' without a store."),
+    "validate": ("cli.project.manifests", "Check files for 'apply' without a store."),
     "export": ("operations.project.manifests", "Print the project as a file for 'apply'."),
-    "schema": ("cli.manifests", "Print the JSON Schema of files, for editors."),
+    "schema": ("cli.project.manifests", "Print the JSON Schema of files, for editors."),
     "gossip": ("operations.cluster.reach", "Gossip members and encryption keys."),
     "cluster": ("cli.cluster.membership", "Create, join or leave a cluster of hosts."),
-    "host": ("cli.cluster.controller", "The cluster's hosts, their labels and their keys."),
+    "host": ("cli.daemons.controller", "The cluster's hosts, their labels and their keys."),
     "host-uplink": (
         "operations.cluster.host_uplink",
         "Egress and published ports by the hosts' own addresses.",
@@ -74,14 +74,14 @@ _CORE_COMMANDS = {
     "connectivity-test": ("operations.diagnose.connectivity", "Test all pairs of hosts with real packets."),
     "audit": ("operations.diagnose.audit", "Look for leaked or missing claims in the store."),
     "bundle": ("cli.diagnose.bundle", "Write an archive for support, without secrets."),
-    "cni": ("cli.cluster.cni", "Networks for containerd, Kubernetes and podman up to 4.4."),
-    "agent": ("cli.cluster.agent", "Run the agent of this host."),
-    "controller": ("cli.cluster.controller", "Drive the switches of hosts without an agent."),
-    "api": ("cli.cluster.api", "Serve the REST API and web UI; manage tokens."),
-    "config": ("cli.cluster.config", "The settings of this host, and where each comes from."),
-    "docker": ("cli.cluster.docker", "Adopt Docker's networks, and move Compose services."),
-    "podman": ("cli.cluster.cni", "Set up this host's podman to use Plait."),
-    "load-flows": ("cli.cluster.load_flows", ""),
+    "cni": ("cli.engines.cni", "Networks for containerd, Kubernetes and podman up to 4.4."),
+    "agent": ("cli.daemons.agent", "Run the agent of this host."),
+    "controller": ("cli.daemons.controller", "Drive the switches of hosts without an agent."),
+    "api": ("cli.daemons.api", "Serve the REST API and web UI; manage tokens."),
+    "config": ("cli.daemons.config", "The settings of this host, and where each comes from."),
+    "docker": ("cli.engines.docker", "Adopt Docker's networks, and move Compose services."),
+    "podman": ("cli.engines.cni", "Set up this host's podman to use Plait."),
+    "load-flows": ("cli.daemons.load_flows", ""),
     "lab": ("cli.lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("cli.completion", "Print the completion script of a shell."),
 }
@@ -129,7 +129,7 @@ HEADINGS = {
 
 def _show_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
     if is_given and not ctx.resilient_parsing:
-        from plait.net import build  # It would slow the start of every other command.
+        from plait.net.processes import build  # It would slow the start of every other command.
 
         commit = build.commit()
         click.echo(f"plait {__version__} (commit {commit})" if commit else f"plait {__version__}")

@@ -208,7 +208,7 @@ class Session(Context):
             return await super().checked(work)
         finally:
             if self.has_opened_store and self.store_url == DEFAULT_STORE:
-                from plait import agentless
+                from plait.runtime import agentless
 
                 if agentless.has_unread_store(self.store_url):
                     self.warn(agentless.UNREAD_STORE)

@@ -15,10 +15,10 @@ from plait.intent.errors import IntentError, NotFound, counted
 from plait.model.messages import Message
 from plait.operations.operation import Operation
 from plait.operations.results import Result
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store import keys
 from plait.store.api import Snapshot, Store, StoreDenied, StoreError, StoreUnavailable
 from plait.store.open import open_store, without_password
-from plait.tasks import closed_after, until_one_ends
 
 if TYPE_CHECKING:
     from plait.cli.session import Session

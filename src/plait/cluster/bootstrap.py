@@ -17,8 +17,8 @@ from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.intent.egress import enable_host_uplink
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS
+from plait.model.cluster.membership import Admission, ClusterSettings, host_of_user
 from plait.model.codec import encode
-from plait.model.membership import Admission, ClusterSettings, host_of_user
 from plait.model.messages import socket_text
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store

@@ -16,19 +16,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from plait import agentless
 from plait.cluster import services
 from plait.cluster.files import write
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Say, Step
-from plait.input_file import document_text
 from plait.intent.errors import counted
 from plait.model import formats
-from plait.model.docker import DRIVER
-from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
-from plait.net import dns_redirect, dockerd, host_dns, nftables
+from plait.model.engines.docker import DRIVER
+from plait.model.networks.host_address import LINK_LOCAL_V4, RESOLVERS
+from plait.net.containers import dns_redirect
+from plait.net.docker import dockerd
+from plait.net.docker.dockerd import DAEMON_JSON
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.net.dockerd import DAEMON_JSON
 from plait.net.host_uplink.docker_dns import (
     RELAYS_TABLE,
     chosen_servers,
@@ -37,6 +36,10 @@ from plait.net.host_uplink.docker_dns import (
     stand_in,
     with_resolver,
 )
+from plait.net.ip import host_dns
+from plait.net.netfilter import nftables
+from plait.runtime import agentless
+from plait.runtime.input_file import document_text
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"

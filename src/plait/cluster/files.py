@@ -35,11 +35,11 @@ from plait.cluster.pki.certificates import (
     request,
     split_bundle,
 )
-from plait.input_file import read_key_pair
 from plait.model import formats
 from plait.model.checks import Invalid
-from plait.model.membership import Recovery, host_of_user
-from plait.net.files import replace_file
+from plait.model.cluster.membership import Recovery, host_of_user
+from plait.net.disk.files import replace_file
+from plait.runtime.input_file import read_key_pair
 from plait.store.open import split_url
 
 FOLDER = Path("/etc/plait")

@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from plait.cluster import membership
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store.api import Store, StoreError
 from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store
-from plait.tasks import closed_after, until_one_ends
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from plait.model.membership import Recovery
+    from plait.model.cluster.membership import Recovery
 
 UNFINISHED = "unfinished"
 """The file with the name of a command that has begun. The command locks the file while it runs."""
@@ -128,7 +128,7 @@ class Membership(NamedTuple):
         import msgspec
 
         from plait.model import formats
-        from plait.model.membership import Recovery
+        from plait.model.cluster.membership import Recovery
 
         with suppress(msgspec.DecodeError):
             return formats.decode(Recovery, self.recovery_json.encode(), self.folder / "pki/recovery")

@@ -9,7 +9,7 @@ import msgspec
 
 from plait.cluster.files import Files, write
 from plait.model import formats
-from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, endpoint
+from plait.model.underlay.mesh import NEW_NETWORK, NEW_PORT, Encryption, endpoint
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
 

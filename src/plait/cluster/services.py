@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from plait.cluster.files import write
-from plait.net import programs
+from plait.net.processes import programs
 
 AGENT = "plait-agent.service"
 API = "plait-api.service"

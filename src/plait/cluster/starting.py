@@ -19,9 +19,9 @@ from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
-from plait.net import links
-from plait.net.netlink import device_with_address, has_kernel_datapath
-from plait.net.source_address import ANY_HOST, source_towards
+from plait.net.devices import links
+from plait.net.ip.netlink import device_with_address, has_kernel_datapath
+from plait.net.ip.source_address import ANY_HOST, source_towards
 
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""

@@ -10,7 +10,7 @@ only on average.
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from plait.model.pool import Controller
+from plait.model.cluster.pool import Controller
 
 
 def assign_hosts(

@@ -29,8 +29,8 @@ from plait.cluster.pki import certificates, inventory, reporting
 from plait.cluster.pki.certificates import Identity
 from plait.controller.docker.channel import PROTOCOL
 from plait.model.checks import Invalid
+from plait.model.cluster.pool import AgentlessHost, Controller
 from plait.model.entities import Problem
-from plait.model.pool import AgentlessHost, Controller
 from plait.store.api import Store
 
 _SWITCH, _CONTROLLER = "switch:", "controller"

@@ -15,11 +15,11 @@ from plait.controller.membership import ClaimedHosts, Membership
 from plait.controller.options import ControllerOptions
 from plait.intent.cluster.host_states import read_pool
 from plait.model.checks import Invalid
-from plait.model.pool import Controller
-from plait.net.notify import Notifier
+from plait.model.cluster.pool import Controller
+from plait.net.processes.notify import Notifier
+from plait.runtime.tasks import closed_after
 from plait.store.api import Store, StoreReplaced
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 log = structlog.get_logger("plait.controller")
 

@@ -27,11 +27,11 @@ from plait.controller.switch_targets import SwitchTargets
 from plait.features.wiring import EXTENSIONS
 from plait.flows.actions import tunnel_to
 from plait.model.checks import Invalid
+from plait.model.cluster.pool import AgentlessHost
 from plait.model.entities import LiveHost
-from plait.model.pool import AgentlessHost
 from plait.model.view.records import Change, EarlierPublications, Tunnels
-from plait.net.openflow import OpenFlowConnection
-from plait.retry import Reconnect, Retry
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.runtime.retry import Reconnect, Retry
 from plait.store.api import Store, StoreError
 from plait.store.reads import as_read
 from plait.wire.openflow.actions import output

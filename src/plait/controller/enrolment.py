@@ -15,9 +15,9 @@ from plait.intent.cluster.host_states import HostState, read_pool
 from plait.intent.cluster.hosts import add_host
 from plait.intent.errors import IntentError, some
 from plait.model.checks import Invalid
-from plait.model.host_uplink import version_of
+from plait.model.cluster.pool import WITHOUT_WATCH, AgentlessHost, Controller, needs_agent
 from plait.model.messages import Message
-from plait.model.pool import WITHOUT_WATCH, AgentlessHost, Controller, needs_agent
+from plait.model.routing.host_uplink import version_of
 from plait.store.api import Store
 
 SCRIPT = "join.sh"

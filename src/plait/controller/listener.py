@@ -20,12 +20,12 @@ import structlog
 
 from plait.controller.certificates import caller_of
 from plait.controller.docker.channel import PROTOCOL, Channel
+from plait.model.cluster.pool import AgentlessHost
 from plait.model.messages import socket_text
-from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.stream import cut, hand_over, notice_silence
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.transport.stream import cut, hand_over, notice_silence
 
 log = structlog.get_logger("plait.controller")
 

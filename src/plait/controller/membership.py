@@ -26,9 +26,9 @@ from plait.controller.targets import Rosters, rosters
 from plait.intent.cluster.controllers import admit_running, end_obsolete
 from plait.intent.cluster.host_states import Pool, read_pool
 from plait.intent.cluster.silent_hosts import note_silence
+from plait.model.cluster.pool import AgentlessHost, Controller
 from plait.model.codec import encode
-from plait.model.pool import AgentlessHost, Controller
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import (
     MAX_COMMIT_OPS,

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.agent.options.services import ImageLabels
-from plait.model.pool import OPENFLOW_PORT, OVSDB_PORT
+from plait.model.cluster.pool import OPENFLOW_PORT, OVSDB_PORT
 
 AUTHORITY_FOLDER = Path("/etc/plait/pool")
 SOCKET_FOLDER = Path("/run/plait-controller")

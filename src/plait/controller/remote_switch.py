@@ -21,14 +21,14 @@ from plait.agent.state_cache import is_own
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
 from plait.controller.listener import HostConnections
-from plait.model.pool import AgentlessHost
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.stream import Unreachable
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Underlay
-from plait.retry import Reconnect
+from plait.model.cluster.pool import AgentlessHost
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Underlay
+from plait.net.transport.stream import Unreachable
+from plait.runtime.retry import Reconnect
 from plait.wire.ovsdb.operations import OvsdbError, mutate, select
 from plait.wire.ovsdb.values import as_map, optional
 

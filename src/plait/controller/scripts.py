@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
-from plait.model.pool import HOST_FOLDER, PROBE_MS, AgentlessHost, Controller
+from plait.model.cluster.pool import HOST_FOLDER, PROBE_MS, AgentlessHost, Controller
 
 KEY, CERTIFICATE, AUTHORITY = "host.key", "host.crt", "ca.crt"
 """A host's files, in the order of `ovs-vsctl set-ssl`."""

@@ -14,9 +14,9 @@ import structlog
 from plait.agent.switch.access import SwitchAccess
 from plait.agent.switch.database import SwitchTrouble
 from plait.controller.targets import Roster, Rosters, TargetChange, TargetRow, change_of
-from plait.model.pool import PROBE_MS
-from plait.retry import Reconnect
-from plait.tasks import wait_at_most
+from plait.model.cluster.pool import PROBE_MS
+from plait.runtime.retry import Reconnect
+from plait.runtime.tasks import wait_at_most
 from plait.wire.ovsdb.operations import Condition, Operation, insert, is_row, mutate, require, select
 from plait.wire.ovsdb.values import NamedUuid, Uuid, Value, as_map, as_set
 

@@ -10,7 +10,7 @@ import msgspec
 
 from plait.intent.cluster.silent_hosts import since_text
 from plait.model.codec import encode
-from plait.model.policy import Action, Group
+from plait.model.security.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Compare, Put, Revision, Snapshot, StoreError, Write
 from plait.store.certificate_errors import certificate_remedy

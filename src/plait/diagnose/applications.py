@@ -18,8 +18,7 @@ from plait.diagnose.idle_services import IdleServices
 from plait.intent.cluster.applications import container_ports, ending_hosts
 from plait.intent.cluster.containers import Containers
 from plait.intent.cluster.host_states import HostState
-from plait.model import causes, fault_kinds
-from plait.model.applications import (
+from plait.model.compose.applications import (
     Application,
     ApplicationService,
     Machine,
@@ -28,13 +27,14 @@ from plait.model.applications import (
     open_services,
     running_ports,
 )
-from plait.model.compose_projects import UNWATCHED, ProjectName
+from plait.model.compose.compose_projects import UNWATCHED, ProjectName
+from plait.model.compose.service_data import GUIDE, ServiceData
+from plait.model.compose.volumes import separate_copies
 from plait.model.entities import Port, Problem, RunState, ServiceReport
-from plait.model.faults import Fault
+from plait.model.health import causes, fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
-from plait.model.policy import Group
-from plait.model.service_data import GUIDE, ServiceData
-from plait.model.volumes import separate_copies
+from plait.model.security.policy import Group
 from plait.reach.api import all_upgraded
 from plait.store import keys
 from plait.store.api import Item, Store

@@ -6,7 +6,7 @@ The codes are those of `features/border/faults.py`.
 from collections.abc import Iterable
 
 from plait.model.entities import Health, LiveHost, Network
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 
 WITHOUT_TUNNELS = ("border-address-missing", "border-port")
 WITHOUT_ROUTES = (

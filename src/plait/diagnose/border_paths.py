@@ -12,8 +12,8 @@ from collections.abc import Container, Iterable
 
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
-from plait.model.routers import Router
-from plait.model.topology import Topology, span
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Topology, span
 from plait.model.view.packet_path import PacketPath, disabled_router, longest_route
 from plait.reach.api import FOREIGN_PORT
 

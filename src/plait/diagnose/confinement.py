@@ -4,10 +4,10 @@ from collections.abc import Iterable, Sequence
 
 from plait.intent.cluster.host_states import HostState
 from plait.intent.errors import some
-from plait.model import fault_kinds
+from plait.model.cluster.grants import CONFINES, foreign_traffic
+from plait.model.cluster.membership import Admission
 from plait.model.entities import Port, Problem
-from plait.model.grants import CONFINES, foreign_traffic
-from plait.model.membership import Admission
+from plait.model.health import fault_kinds
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import readable

@@ -28,11 +28,12 @@ from plait.diagnose.to_outside import (
 )
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
-from plait.model.openings import OwnAddresses
-from plait.model.policy import Direction, Group, Protocol, Rule
-from plait.model.routers import Router
-from plait.model.topology import Route, Topology, span
-from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Route, Topology, span
+from plait.model.routing.vrfs import home_in_vrf
+from plait.model.security.openings import OwnAddresses
+from plait.model.security.policy import Direction, Group, Protocol, Rule
+from plait.model.security.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
 from plait.model.view.packet_path import (
     FirstHop,
     PacketPath,
@@ -42,7 +43,6 @@ from plait.model.view.packet_path import (
     router_to,
     way,
 )
-from plait.model.vrfs import home_in_vrf
 
 
 def first_packet(source: str, target: str, protocol: Protocol, number: int) -> Attempt:

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import HostState, OneOffs
-from plait.model import causes
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
 from plait.model.entities import Declarer, Port, Problem, RunState, ServiceReport
-from plait.model.faults import Fault
+from plait.model.health import causes
+from plait.model.health.faults import Fault
 from plait.model.services import Service
 
 

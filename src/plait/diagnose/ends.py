@@ -16,10 +16,10 @@ from plait.diagnose.targets import Target, docker_names, outside_name
 from plait.intent.errors import NotFound
 from plait.intent.lookup.containers import PortLookup
 from plait.model import spelling
-from plait.model.containers import Egress, by_container, container_key
-from plait.model.docker import is_of_docker
+from plait.model.engines.containers import Egress, by_container, container_key
+from plait.model.engines.docker import is_of_docker
 from plait.model.entities import Port
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.store.api import Store
 
 MAX_PAIRS = 32

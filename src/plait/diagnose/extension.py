@@ -11,9 +11,9 @@ if TYPE_CHECKING:
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
     from plait.model.entities import Entity, LiveHost, Port
-    from plait.model.faults import Fault
-    from plait.model.sites import Site
-    from plait.model.verdict import Attempt
+    from plait.model.health.faults import Fault
+    from plait.model.security.sites import Site
+    from plait.model.security.verdict import Attempt
     from plait.model.view.records import Key
     from plait.model.view.view import View
     from plait.store.api import Store

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence, Set
 
 from plait.intent.cluster.host_states import HostState
 from plait.model.entities import Host, Problem
-from plait.model.external import FloatingAddress
+from plait.model.routing.external import FloatingAddress
 from plait.store.api import Item, Store
 from plait.store.reads import readable
 

@@ -9,11 +9,11 @@ from plait.diagnose.border_paths import exit_refusal, host_refusal, uses_border
 from plait.diagnose.connection import ConnectionCheck
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
-from plait.model.border import BorderReport
-from plait.model.containers import container_key, takes_default_route
+from plait.model.engines.containers import container_key, takes_default_route
 from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Network, Port
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.routing.border import BorderReport
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.view.records import RemotePrefix, RemoteRouter
 from plait.reach.api import FOREIGN_HOST, FOREIGN_PORT
 from plait.store import keys

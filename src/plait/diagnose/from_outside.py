@@ -35,15 +35,16 @@ from plait.diagnose.to_outside import (
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.stored_view import Stored
-from plait.model import fault_kinds, spelling
+from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.external import AT_FLOATING, FloatingAddress, Publication
-from plait.model.host_uplink import PROXY, Listener, addresses_of, is_host_uplink, version_of
-from plait.model.policy import Protocol
-from plait.model.routers import Router
-from plait.model.topology import Route, Topology, span
-from plait.model.verdict import Attempt
+from plait.model.health import fault_kinds
+from plait.model.routing.external import AT_FLOATING, FloatingAddress, Publication
+from plait.model.routing.host_uplink import PROXY, Listener, addresses_of, is_host_uplink, version_of
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Route, Topology, span
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import Attempt
 from plait.model.view.packet_path import disabled_router
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys

@@ -11,11 +11,18 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from plait.diagnose.containers import ContainerReports, start_remedy
 from plait.intent.cluster.containers import Containers
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.model import causes, fault_kinds
-from plait.model.applications import Application, Mode
-from plait.model.compose_projects import UNWATCHED, ProjectName, Services, compose_projects, is_server, runs
-from plait.model.container_records import ContainerRecord
+from plait.model.compose.applications import Application, Mode
+from plait.model.compose.compose_projects import (
+    UNWATCHED,
+    ProjectName,
+    Services,
+    compose_projects,
+    is_server,
+    runs,
+)
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import Problem, RunState, ServiceReport
+from plait.model.health import causes, fault_kinds
 
 IDLE_S = 600.0
 _COMPOSE_PROJECT = "Compose project"

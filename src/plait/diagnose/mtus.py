@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Problem
+from plait.model.health import fault_kinds
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable

@@ -25,8 +25,8 @@ from plait.flows.registers import OUT_PORT, TUNNEL_PORT
 from plait.flows.trace import Answered, Delivered, Dropped, Punted, Sent, Step, Switch, Trace
 from plait.flows.tracker import Ends, Tracker, ends_of
 from plait.model.entities import Endpoint, LiveHost, Network, Transport, TransportChoice
-from plait.model.routers import Router
-from plait.model.segments import DirectLink
+from plait.model.networks.segments import DirectLink
+from plait.model.routing.routers import Router
 from plait.model.view.direct import direct_address
 from plait.model.view.records import Attachment, Tunnels, Uplinks
 from plait.model.view.router_peers import gateway_hosts

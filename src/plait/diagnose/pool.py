@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 
 from plait.intent.cluster.host_states import Pool
 from plait.intent.errors import some
-from plait.model import fault_kinds
+from plait.model.cluster.pool import AgentlessHost
 from plait.model.entities import Network, Port, Problem
-from plait.model.host_uplink import is_host_uplink
-from plait.model.pool import AgentlessHost
-from plait.model.routers import Router, RouterInterface
+from plait.model.health import fault_kinds
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import Item, Store

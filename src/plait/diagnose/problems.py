@@ -22,11 +22,11 @@ from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.policy.dns_restriction import undecided_groups
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
-from plait.model import causes, fault_kinds
-from plait.model.accepted_problems import Acceptance, object_of
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode
-from plait.model.containers import lasting_name
+from plait.model.engines.containers import lasting_name
+from plait.model.engines.label_needs import services_named
 from plait.model.entities import (
     DEFAULT_PROJECT,
     NO_INTERFACE,
@@ -38,13 +38,13 @@ from plait.model.entities import (
     Problem,
     ProblemReport,
 )
-from plait.model.external import Publication
-from plait.model.label_needs import services_named
-from plait.model.membership import Admission
-from plait.model.mesh import IN_FRAGMENTS
-from plait.model.policy import Group
-from plait.model.restrictions import Selector
+from plait.model.health import causes, fault_kinds
+from plait.model.health.accepted_problems import Acceptance, object_of
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Selector
 from plait.model.services import Backend, BackendHealth, Service
+from plait.model.underlay.mesh import IN_FRAGMENTS
 from plait.reach.api import all_upgraded
 from plait.store import keys, screened
 from plait.store.api import Item, Store

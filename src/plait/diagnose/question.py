@@ -20,9 +20,9 @@ from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Entity, Health, Port, Subnet
-from plait.model.policy import Group
+from plait.model.routing.topology import span
+from plait.model.security.policy import Group
 from plait.model.services import Backend, Service
-from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import PeerStates, RemotePrefix
 from plait.model.view.router_peers import gateway_hosts

@@ -8,21 +8,21 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
-from plait.model.docker import free_group_name
+from plait.model.engines.docker import free_group_name
 from plait.model.entities import Health, Port
-from plait.model.fault_kinds import (
+from plait.model.health.fault_kinds import (
     FIREWALL_DROPS_EGRESS,
     FIREWALL_DROPS_PORT,
     GATEWAY_SILENT,
     TAP_MAC,
     TAP_OFFLOADS,
 )
-from plait.model.faults import FaultKind
-from plait.model.host_uplink import EVERY_ADDRESS, Listener, version_of
-from plait.model.openings import opening
-from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Group
-from plait.model.topology import span
-from plait.model.verdict import Attempt, Judgement
+from plait.model.health.faults import FaultKind
+from plait.model.routing.host_uplink import EVERY_ADDRESS, Listener, version_of
+from plait.model.routing.topology import span
+from plait.model.security.openings import opening
+from plait.model.security.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Group
+from plait.model.security.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store import keys
 

@@ -16,11 +16,11 @@ from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.services.service_state import BackendState, ServiceState, state_of
 from plait.model.entities import Network, Port, ReachMode
-from plait.model.external import Publication
-from plait.model.host_uplink import addresses_of, is_host_uplink, version_of
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import addresses_of, is_host_uplink, version_of
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import Attempt
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.verdict import Attempt
 from plait.model.view.packet_path import FirstHop, is_outward, router_to
 
 

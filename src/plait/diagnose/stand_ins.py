@@ -13,9 +13,9 @@ from plait.intent.lookup import names
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.policy.workloads import groups_by_workload
 from plait.model import checks
-from plait.model.containers import CONTAINER
+from plait.model.engines.containers import CONTAINER
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_below, read_item

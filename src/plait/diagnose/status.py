@@ -50,12 +50,12 @@ from plait.intent.cluster.containers import containers_among
 from plait.intent.cluster.host_states import HostState, OneOffs, host_states, read_pool
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
-from plait.model import components, fault_kinds
-from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
-from plait.model.copy_age import newest_host
+from plait.model.cluster.copy_age import newest_host
+from plait.model.cluster.membership import Admission
 from plait.model.entities import KERNEL_FORWARDS, Host, PortState, Problem
-from plait.model.faults import Fault
-from plait.model.membership import Admission
+from plait.model.health import components, fault_kinds
+from plait.model.health.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
+from plait.model.health.faults import Fault
 from plait.store import keys, screened
 from plait.store.api import Store, split_notices
 from plait.store.follow import reread

@@ -4,8 +4,9 @@ from plait.intent.commit.address_holders import address_holders, in_pool
 from plait.intent.commit.spares import holder
 from plait.intent.errors import some
 from plait.intent.label_objects import read_census
-from plait.model import addresses, fault_kinds
 from plait.model.entities import Network, Problem, Subnet
+from plait.model.health import fault_kinds
+from plait.model.networks import addresses
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.reads import below, readable

@@ -25,16 +25,16 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.services.service_spec import TASKS
-from plait.model import domains as outside_names
 from plait.model.checks import Invalid
-from plait.model.containers import PORT
-from plait.model.dns_names import has_name
-from plait.model.docker import DockerNetwork, is_of_docker
+from plait.model.engines.containers import PORT
+from plait.model.engines.docker import DockerNetwork, is_of_docker
 from plait.model.entities import MORE_ALIASES, Network, Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.flooding import is_switch_port
-from plait.model.host_uplink import version_of
-from plait.model.policy import Protocol
+from plait.model.networks.dns_names import has_name
+from plait.model.networks.flooding import is_switch_port
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.host_uplink import version_of
+from plait.model.security import domains as outside_names
+from plait.model.security.policy import Protocol
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Store

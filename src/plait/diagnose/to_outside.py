@@ -17,21 +17,21 @@ from msgspec.structs import replace
 
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
-from plait.model.domains import is_public
 from plait.model.entities import LiveHost, Network, Port, Subnet
-from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
-from plait.model.host_address import METADATA_V4
-from plait.model.host_uplink import (
+from plait.model.networks.host_address import METADATA_V4
+from plait.model.routing.external import FloatingAddress, RouterGateway, is_unique_local, ours
+from plait.model.routing.host_uplink import (
     ABILITY,
     is_closed,
     is_host_uplink,
     version_of,
 )
-from plait.model.policy import Protocol
-from plait.model.routers import Router
-from plait.model.topology import Route, Topology, span
-from plait.model.uplinks import by_preference, has_uplink, relays_of, routers_of
-from plait.model.verdict import Attempt
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Route, Topology, span
+from plait.model.routing.uplinks import by_preference, has_uplink, relays_of, routers_of
+from plait.model.security.domains import is_public
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import Attempt
 from plait.model.view.packet_path import external_routes, inward_routes, longest_route, no_router_on
 from plait.model.view.records import PeerStates
 from plait.model.view.routed_subnets import is_routed_by

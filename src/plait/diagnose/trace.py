@@ -40,7 +40,7 @@ from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
 from plait.model.messages import first_of
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
 from plait.store.api import Store

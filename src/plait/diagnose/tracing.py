@@ -32,7 +32,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.messages import socket_text
-from plait.model.policy import Action, Direction, Protocol, Rule
+from plait.model.security.policy import Action, Direction, Protocol, Rule
 from plait.model.services import Service
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Key

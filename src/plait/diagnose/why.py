@@ -27,18 +27,19 @@ from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError, NotFound
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
-from plait.model import checks, domains, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.docker import unfiltered_note
+from plait.model.engines.docker import unfiltered_note
 from plait.model.entities import DEFAULT_PROJECT, Network, Port
-from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
-from plait.model.flooding import is_switch_port
-from plait.model.openings import stand_ins
-from plait.model.policy import Group, Protocol
-from plait.model.routers import Router
+from plait.model.health.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.networks.flooding import is_switch_port
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
+from plait.model.security import domains
+from plait.model.security.openings import stand_ins
+from plait.model.security.policy import Group, Protocol
+from plait.model.security.verdict import Attempt, Judgement, name_refused_by
 from plait.model.services import Service
-from plait.model.topology import span
-from plait.model.verdict import Attempt, Judgement, name_refused_by
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
 

@@ -25,9 +25,9 @@ from plait.flows.punt import Punt
 from plait.model.entities import LiveHost
 from plait.model.spelling import rounded_time_text
 from plait.model.view.lens import Lens
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
-from plait.tasks import next_tick
+from plait.runtime.tasks import next_tick
 from plait.wire.tunnel_probe import MIN_BYTES, TunnelProbe, decode_probe, encode_probe
 
 REST_S = 10.0

@@ -22,7 +22,7 @@ from plait.doctor.checks import (
 from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, gather
 from plait.intent.errors import IntentError
 from plait.model.typos import did_you_mean
-from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
+from plait.net.devices.namespaces import NamespaceUnusable, NoSuchNamespace
 
 CHECKS: dict[str, Callable[[Facts], Results]] = {
     "kernel": switch.kernel,

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from plait import agentless
 from plait.agent.api.calls import CallFailed, NoAgent, call
 from plait.agent.options.config import Config
 from plait.agent.state_cache_journal import CorruptView, replay
@@ -23,18 +22,19 @@ from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import LiveHost, Network, Subnet
-from plait.model.faults import Fault
-from plait.model.mesh import Encryption
-from plait.net import programs
-from plait.net.appctl import AppctlError, appctl
-from plait.net.ovsdb import ConnectionLost
-from plait.net.stream import Unreachable
-from plait.net.vswitch.index import SwitchIndex
-from plait.net.vswitch.types import USERSPACE, BridgeInfo
+from plait.model.health.faults import Fault
+from plait.model.underlay.mesh import Encryption
+from plait.net.ovs.appctl import AppctlError, appctl
+from plait.net.ovs.ovsdb import ConnectionLost
+from plait.net.ovs.vswitch.index import SwitchIndex
+from plait.net.ovs.vswitch.types import USERSPACE, BridgeInfo
+from plait.net.processes import programs
+from plait.net.transport.stream import Unreachable
+from plait.runtime import agentless
+from plait.runtime.tasks import closed_after
 from plait.store.api import Store, StoreError
 from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store, refuse_missing
-from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
 if TYPE_CHECKING:

@@ -3,8 +3,8 @@
 from importlib import import_module
 from pathlib import Path
 
-from plait.model import components
-from plait.model.faults import FaultKind
+from plait.model.health import components
+from plait.model.health.faults import FaultKind
 
 
 def declared() -> list[FaultKind]:

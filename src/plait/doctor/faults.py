@@ -3,7 +3,7 @@
 from functools import partial
 
 from plait.diagnose.agent_view import REJOIN, REMOVED
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 
 _warning = partial(FaultKind, is_warning=True)
 

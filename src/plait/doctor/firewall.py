@@ -22,16 +22,17 @@ from plait.doctor.facts import Facts, Finding
 from plait.features import OPENINGS, Hook
 from plait.features.encryption.kernel import mesh_path
 from plait.model.entities import LiveHost
-from plait.model.faults import Fault
-from plait.model.host_uplink import version_of
-from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
-from plait.model.tunnels import Tunnel, own_ports
-from plait.net import links, own_addresses
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import version_of
+from plait.model.underlay.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
+from plait.model.underlay.tunnels import Tunnel, own_ports
+from plait.net.devices import links
+from plait.net.devices.host_services import digest_of
 from plait.net.firewall import listing
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Block, Needs, Opening, blocks, commands
-from plait.net.host_services import digest_of
-from plait.net.netlink import device_with_address
+from plait.net.ip import own_addresses
+from plait.net.ip.netlink import device_with_address
 from plait.reach.opening import Plane
 
 FEATURE_OPENINGS: Hook[Callable[[Config], Iterable[Opening]]] = Hook(OPENINGS)

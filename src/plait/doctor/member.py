@@ -25,19 +25,20 @@ from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.doctor.clock_probes import ClockProbes
 from plait.intent.errors import some
-from plait.model import copy_age, fault_kinds
+from plait.model.cluster import copy_age
+from plait.model.cluster.copy_age import CopyAge
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
-from plait.model.copy_age import CopyAge
 from plait.model.entities import LiveHost, ProblemReport
-from plait.model.grants import Confinement
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
-from plait.net.notify import Notifier
-from plait.retry import Retry
+from plait.net.processes.notify import Notifier
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store import keys
 from plait.store.api import Delete, Put, Store, StoreDenied, StoreError
 from plait.store.follow import Changes, Full, follow
 from plait.store.open import open_store
-from plait.tasks import closed_after, until_one_ends
 
 if TYPE_CHECKING:
     from plait.reach.gossip.plane import GossipReach

@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from plait.net.appctl import KERNEL_DATAPATH, appctl
+from plait.net.ovs.appctl import KERNEL_DATAPATH, appctl
 
 _FLOW = re.compile(r"\bbytes:(\d{1,20}),(.*) actions:(.*)")
 

@@ -22,8 +22,8 @@ from typing import Literal, NamedTuple
 from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
-from plait.model.tunnels import Tunnel
-from plait.net.openflow import OpenFlowConnection
+from plait.model.underlay.tunnels import Tunnel
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.packets import PacketIn
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, TunnelProbe, decode_probe, encode_probe

@@ -21,10 +21,10 @@ from plait.doctor.facts import Listings, gather_local
 from plait.doctor.faults import CHECKS_FAILED, OPTIONS_REFUSED
 from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import LiveHost, Port, Problem
-from plait.model.fault_kinds import LAST_VALID_OPTIONS
-from plait.model.faults import Fault
-from plait.net import netlink
-from plait.tasks import closed_after
+from plait.model.health.fault_kinds import LAST_VALID_OPTIONS
+from plait.model.health.faults import Fault
+from plait.net.ip import netlink
+from plait.runtime.tasks import closed_after
 
 CHECKS = (
     "kernel",

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from plait.agent.options.config import Config
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.vswitch.index import MONITORED, SwitchIndex
+from plait.net.ovs.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.ovs.vswitch.index import MONITORED, SwitchIndex
 from plait.wire.ovsdb.replica import RowChange
 
 _COLUMNS = {

@@ -22,7 +22,7 @@ from plait.features.port_limits.agent import ConnectionLimits
 from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import FloodDetector, ThrottledPorts, ThrottlingReport
 from plait.features.suggest.agent import DropReport
-from plait.model.direct import DirectConnection
+from plait.model.underlay.direct import DirectConnection
 from plait.model.view.records import DirectHere
 
 FEATURE_PARTS: Hook[Extension] = Hook(PARTS)

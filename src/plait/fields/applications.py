@@ -8,11 +8,11 @@ from plait.intent import Intent
 from plait.intent.cluster.applications import container_ports, down_hosts
 from plait.intent.cluster.deployed import Deployed, is_stored, read_deployed
 from plait.intent.cluster.host_states import OneOffs
-from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
-from plait.model.compose_projects import ProjectName, is_server, runs
-from plait.model.container_records import EXITED, ContainerRecord
+from plait.model.compose.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.compose.compose_projects import ProjectName, is_server, runs
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.container_records import EXITED, ContainerRecord
 from plait.model.entities import Port
-from plait.model.service_data import ServiceData
 from plait.store.api import Reader
 
 

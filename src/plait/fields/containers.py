@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from plait.intent.cluster.containers import Containers, networks_of
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.model.compose_projects import connected_hosts
-from plait.model.container_records import (
+from plait.model.compose.compose_projects import connected_hosts
+from plait.model.engines.container_records import (
     CREATED,
     RESTARTING,
     ContainerRecord,
@@ -17,7 +17,7 @@ from plait.model.container_records import (
     joined_ranges,
 )
 from plait.model.entities import Port
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all, readable

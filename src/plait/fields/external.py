@@ -11,7 +11,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.active_ports import active_ports
 from plait.model import checks
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress, Publication
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.reads import read_objects

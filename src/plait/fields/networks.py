@@ -6,7 +6,7 @@ from typing import TypedDict
 from plait.fields import table
 from plait.fields.table import Flag, Limits, QosRow, option, qos_row, row_of
 from plait.model.entities import Network, ReachMode, TransportChoice
-from plait.model.segments import place_of, segment_of
+from plait.model.networks.segments import place_of, segment_of
 
 
 def _segment(text: str) -> str:

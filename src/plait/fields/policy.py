@@ -11,8 +11,8 @@ from plait.intent.policy.dns_restriction import rules_by_group
 from plait.intent.policy.isolation import isolated_among
 from plait.intent.policy.labels import labels, other_side_text, ports_text
 from plait.model import checks, spelling
-from plait.model.policy import Action, AddressGroup, Group, Logged, Rule
-from plait.model.verdict import dns_restricted_by
+from plait.model.security.policy import Action, AddressGroup, Group, Logged, Rule
+from plait.model.security.verdict import dns_restricted_by
 
 
 def _logged(text: str) -> Logged | None:
@@ -21,7 +21,7 @@ def _logged(text: str) -> Logged | None:
 
 
 def _domain(text: str) -> str:
-    from plait.model.domains import domain  # Listings start faster without it.
+    from plait.model.security.domains import domain  # Listings start faster without it.
 
     return domain(text)
 

@@ -13,7 +13,7 @@ from plait.intent.ports.dhcp_options import option_text, parse_option
 from plait.intent.ports.port_status import parents_of, port_statuses, state_of
 from plait.model import checks, spelling
 from plait.model.entities import AddressPair, Port, PortState, PortStatus
-from plait.model.policy import CLOSED, IMPLICIT
+from plait.model.security.policy import CLOSED, IMPLICIT
 from plait.store.api import Reader
 
 STATES = (*PortState, "silent", "unknown")

@@ -8,8 +8,8 @@ from plait.fields import table
 from plait.fields.table import Flag, Limits, QosRow, option, qos_row, row_of
 from plait.intent.lookup.names import qualified_name
 from plait.intent.routing.peerings import Peer
-from plait.model.external import RouterGateway
-from plait.model.routers import Router, RouterInterface, StaticRoute
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router, RouterInterface, StaticRoute
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple, Self, TypedDict, TypeVar, cast, get
 import msgspec
 
 from plait.model import checks, spelling
-from plait.model.qos import Qos, TrafficDirection
+from plait.model.networks.qos import Qos, TrafficDirection
 
 R = TypeVar("R", bound=Mapping[str, Any])
 

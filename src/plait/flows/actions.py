@@ -4,8 +4,8 @@ from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6, OVERSIZE, SCRATCH, SCRATCH_MAC
-from plait.model.policy import Protocol
 from plait.model.recent import memo
+from plait.model.security.policy import Protocol
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     WHOLE_PACKET,

@@ -3,8 +3,8 @@
 from ipaddress import IPv6Address
 from typing import Literal
 
-from plait.model.addresses import interface_number
-from plait.model.topology import span
+from plait.model.networks.addresses import interface_number
+from plait.model.routing.topology import span
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow.oxm import Value
 

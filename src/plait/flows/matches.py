@@ -5,7 +5,7 @@ from typing import Literal
 from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.connection import State
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ANY_PORT
 from plait.wire import internet
 from plait.wire.openflow.oxm import Value

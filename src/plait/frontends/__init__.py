@@ -1,7 +1,7 @@
 """Frontends: the parts of the agent that attach this host's endpoints at the request of another program.
 
 The frontends. Docker's is large, so it has the package `plait.docker`, which builds on this one.
-    netavark          podman's network plugin
+    podman/           podman's network plugin
     cni/              the CNI plugin, for podman, containerd and Kubernetes
     plugging          `plait port plug`, and any program that uses the agent's socket
     host_networks     the host itself in networks, so that its own programs reach the endpoints there

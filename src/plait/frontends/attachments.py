@@ -33,18 +33,18 @@ from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import network_has_egress, publish
 from plait.intent import Intent, IntentError, NotUp, PortSpec
 from plait.migrations.ports import is_unrecorded_tap
-from plait.model import ipv6_mtu
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
 from plait.model.messages import Message
+from plait.model.networks import ipv6_mtu
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
-from plait.net import links
-from plait.net.link_notices import LinkNames
-from plait.net.links import LinkUnusable
-from plait.net.threads import to_its_end
-from plait.retry import LAST_RETRY_S
+from plait.net.devices import links
+from plait.net.devices.link_notices import LinkNames
+from plait.net.devices.links import LinkUnusable
+from plait.runtime.retry import LAST_RETRY_S
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Store, StoreError
 

@@ -7,11 +7,11 @@ import msgspec
 from plait.intent import IntentError
 from plait.model import checks
 from plait.model.entities import LiveHost, Network, Port, Subnet
-from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
-from plait.model.ipv6_mtu import too_small_for_ipv6
+from plait.model.networks.host_address import RESOLVERS, any_resolver, resolver_of
+from plait.model.networks.ipv6_mtu import too_small_for_ipv6
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
-from plait.net.links import End, Route
+from plait.net.devices.links import End, Route
 from plait.protocols.lease import router_of
 from plait.protocols.subnets import with_resolvers
 

@@ -7,7 +7,7 @@ same flows. Its port is in a group that denies all incoming traffic. It gets rou
 subnets. A network is refused if the host reaches one of its subnets otherwise: tenants may use any addresses.
 
 Security groups treat the host like any client. Using the host's own address would need NAT in each network.
-An interface is up only behind `net/host_networks_guard.py`, which drops the packets that the host forwards.
+An interface is up only behind `host_networks_guard.py`, which drops the packets that the host forwards.
 """
 
 import asyncio
@@ -29,17 +29,18 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import Taken
-from plait.model.addresses import HOST_MACS, PODS_NETWORK, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
+from plait.model.networks.addresses import HOST_MACS, PODS_NETWORK, is_host_mac
+from plait.model.routing.host_uplink import DEVICE
 from plait.model.view.records import Key
-from plait.net import host_networks_guard, links, nftables
-from plait.net.links import LinkUnusable
-from plait.net.namespaces import NamespaceUnusable, run
-from plait.net.threads import to_its_end
-from plait.retry import Retry
-from plait.tasks import notices, until_one_ends
+from plait.net.devices import links
+from plait.net.devices.links import LinkUnusable
+from plait.net.devices.namespaces import NamespaceUnusable, run
+from plait.net.netfilter import host_networks_guard, nftables
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import notices, until_one_ends
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.joining")
 

@@ -19,8 +19,8 @@ from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
 from plait.model.entities import Network, Port
-from plait.model.external import Publication
-from plait.model.host_uplink import is_host_uplink
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import is_host_uplink
 
 _OF_PODMAN = "podman", "conmon"
 """The processes that hold a container's ports: at its start, and later, as in `podman network reload`."""

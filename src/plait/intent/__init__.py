@@ -50,27 +50,27 @@ _TYPES = {
     "intent.services.backend_spec": "BackendSpec",
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
-    "model.applications": (
+    "model.compose.applications": (
         "Application ApplicationService DataContents DataCopy DataMount DataVolume Machine Mode VolumeHolder "
         "WatchedFiles"
     ),
     "model.checks": "Invalid",
-    "model.containers": "Egress",
+    "model.engines.containers": "Egress",
     "model.entities": (
         "ContainerReport Declarer RunState ServiceReport "
         "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
         "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "
         "TransportChoice EngineSettings FormerRole FormerServer"
     ),
-    "model.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
-    "model.grants": "Grant",
+    "model.routing.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
+    "model.cluster.grants": "Grant",
     "model.numbers": "Space",
-    "model.policy": "Action AddressGroup Direction Group Logged Protocol Rule",
-    "model.pool": "AgentlessHost",
-    "model.qos": "Qos",
-    "model.routers": "Router RouterInterface StaticRoute",
-    "model.segments": "DirectLink DirectRange",
-    "model.service_data": "ServiceData",
+    "model.security.policy": "Action AddressGroup Direction Group Logged Protocol Rule",
+    "model.cluster.pool": "AgentlessHost",
+    "model.networks.qos": "Qos",
+    "model.routing.routers": "Router RouterInterface StaticRoute",
+    "model.networks.segments": "DirectLink DirectRange",
+    "model.compose.service_data": "ServiceData",
     "model.services": (
         "Affinity Backend BackendCheck Check Declaration DeclaredPublication HealthCheck Readiness "
         "Orchestration "

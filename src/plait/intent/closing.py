@@ -11,7 +11,7 @@ from plait.intent.errors import NotFound, Taken
 from plait.intent.intent import Intent
 from plait.intent.ports.port_spec import MAX_POLICY_GROUPS
 from plait.model.entities import Port
-from plait.model.policy import CLOSED, IMPLICIT, MAX_PRIORITY, Action, Direction
+from plait.model.security.policy import CLOSED, IMPLICIT, MAX_PRIORITY, Action, Direction
 
 
 async def close(intent: Intent, port: Port, *, restored: Collection[str] = ()) -> None:

@@ -18,7 +18,8 @@ from plait.intent.external.snat_addresses import exits_of
 from plait.intent.intent import Intent
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.services.service_spec import ServiceSpec
-from plait.model.connectivity import (
+from plait.model.entities import Network, TransportChoice
+from plait.model.health.connectivity import (
     ALLOWED_PORT,
     CLIENT,
     PUBLIC_PORT,
@@ -32,11 +33,10 @@ from plait.model.connectivity import (
     is_id,
     project_of,
 )
-from plait.model.entities import Network, TransportChoice
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.policy import Direction, Protocol
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.security.policy import Direction, Protocol
 from plait.model.services import ServicePort
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Store
 from plait.store.reads import read_object

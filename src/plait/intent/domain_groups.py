@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from plait.intent.errors import NotFound, Taken
 from plait.intent.intent import Intent
-from plait.model import domains, spelling
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
+from plait.model import spelling
+from plait.model.security import domains
+from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
 
 PREFIX = "plait-domains-"
 

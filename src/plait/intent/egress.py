@@ -1,4 +1,4 @@
-"""A network's egress by a router of its own, and the switch of the host uplink (`model/host_uplink.py`).
+"""A network's egress by a router of its own, and the switch of the host uplink (`routing/host_uplink.py`).
 
 Each function asks for a state, so that several hosts may call it at once, and repeat it after a crash.
 """
@@ -13,10 +13,10 @@ from plait.intent.lookup import names
 from plait.intent.lookup.additions import own_router as own_router
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
-from plait.model import host_uplink
 from plait.model.entities import Network, Port
-from plait.model.external import Publication
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing import host_uplink
+from plait.model.routing.external import Publication
+from plait.model.routing.routers import Router, RouterInterface
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import decode_all, read_below, read_objects

@@ -30,12 +30,12 @@ from plait.intent.intent import Intent
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.policy.groups import plan_group_deletion
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
+from plait.model.engines.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.entities import Network
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.label_needs import LabelNeed, LabelReport, services_named
-from plait.model.policy import Group, Rule
+from plait.model.security.policy import Group, Rule
 from plait.model.services import Service
 from plait.store import keys, screened
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Put, Store, StoreError

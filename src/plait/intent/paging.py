@@ -19,7 +19,7 @@ from plait.intent.policy.connections import Connection, pair_at
 from plait.intent.policy.labels import labels
 from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
-from plait.model.policy import Group, Rule
+from plait.model.security.policy import Group, Rule
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Reader

@@ -1,7 +1,7 @@
 """Membership, pair policies, `enabled` and rate limits, for the names that operators write.
 
 A machine's port keeps them in its own record. A container gets new ports at each start, so its selector
-(`model/restrictions.py`) has them, too.
+(`model/security/restrictions.py`) has them, too.
 
 Rule 1: a command stores the selector, and then changes the present ports. Their hosts do that again, so one
 of the two finds a container that starts meanwhile.
@@ -33,11 +33,11 @@ from plait.intent.ports.port_spec import check_policy
 from plait.intent.targets import Target, Targets
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.containers import CONTAINER, PORT
+from plait.model.engines.containers import CONTAINER, PORT
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.policy import MAX_ADDED, OF_SELECTOR, PERSONAL, Action, Group
-from plait.model.qos import Qos
-from plait.model.restrictions import Restrictions, Selector, overlaid
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import MAX_ADDED, OF_SELECTOR, PERSONAL, Action, Group
+from plait.model.security.restrictions import Restrictions, Selector, overlaid
 from plait.store import keys
 from plait.store.reads import read_object, read_objects
 

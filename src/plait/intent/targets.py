@@ -1,4 +1,7 @@
-"""The selector that a command's name means, with its present ports. `model/restrictions.py` has the rules."""
+"""The selector that a command's name means, with its present ports.
+
+`model/security/restrictions.py` has the rules.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -11,10 +14,10 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.containers import CONTAINER, names_container
+from plait.model.engines.containers import CONTAINER, names_container
 from plait.model.entities import Port
-from plait.model.policy import Group
-from plait.model.restrictions import Selector, Subject, names_in
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Selector, Subject, names_in
 from plait.store import keys
 
 

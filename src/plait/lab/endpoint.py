@@ -25,9 +25,9 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model import checks
 from plait.model.entities import Port, PortStatus
-from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
-from plait.net.files import replace_file
-from plait.net.vswitch.types import KERNEL
+from plait.model.networks.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
+from plait.net.disk.files import replace_file
+from plait.net.ovs.vswitch.types import KERNEL
 
 FALLBACK_MTU_BYTES = 1280
 """The MTU if the agent reported none: every IPv6 link supports it (RFC 8200 section 5)."""

@@ -26,7 +26,7 @@ from plait.lab.image import IMAGE, write_image
 from plait.lab.processes import Process, spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 
 DISK = "disk"
 """The name, behind its host's name, of the process that keeps an engine's storage."""

@@ -35,7 +35,7 @@ def missing_privileges() -> str:
 
     It makes the attempt, because root in a container lacks the capabilities, and can't write sysctls.
     """
-    from plait.net import programs  # Every command imports this module for its errors.
+    from plait.net.processes import programs  # Every command imports this module for its errors.
 
     if os.geteuid() != 0:
         return f"a lab needs root for its network namespaces, this is user {os.geteuid()}: run it with sudo"

@@ -17,7 +17,7 @@ from plait.lab import netns
 from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.journal import Journal
 from plait.lab.settings import HIDDEN_PREFIX_LENGTH, NAT, Settings
-from plait.net.namespaces import run
+from plait.net.devices.namespaces import run
 
 BRIDGE = "fabric"
 _MAC = "02:ee:01:00:00:00"

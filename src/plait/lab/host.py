@@ -24,9 +24,9 @@ from plait.lab.processes import Process, spawn
 from plait.lab.settings import NAT, Settings
 from plait.lab.switch import Switch, run
 from plait.lab.waiting import wait_until
-from plait.model.mesh import NEW_NETWORK, NEW_PORT
-from plait.net.host_services import Place, digest_of, place_of
-from plait.net.vswitch.types import USERSPACE
+from plait.model.underlay.mesh import NEW_NETWORK, NEW_PORT
+from plait.net.devices.host_services import Place, digest_of, place_of
+from plait.net.ovs.vswitch.types import USERSPACE
 
 UNDERLAY_LINK = "underlay"
 UNDERLAY_BRIDGE = "br-ex"

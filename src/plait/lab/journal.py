@@ -16,8 +16,8 @@ from typing import Any
 from plait.lab import netns, user_namespace
 from plait.lab.errors import LabError
 from plait.lab.processes import Process
-from plait.net import programs
-from plait.net.process_id import ProcessId
+from plait.net.processes import programs
+from plait.net.processes.process_id import ProcessId
 
 JOURNAL = "journal"
 _CGROUPS = Path("/sys/fs/cgroup")

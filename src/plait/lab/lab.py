@@ -36,8 +36,8 @@ from plait.lab.settings import Settings
 from plait.lab.storage import Storage, client_address
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import AddressPair, DhcpOption, Network, Transport, TransportChoice
-from plait.net.netlink import has_kernel_datapath
-from plait.net.vswitch.types import KERNEL, USERSPACE, PortIo
+from plait.net.ip.netlink import has_kernel_datapath
+from plait.net.ovs.vswitch.types import KERNEL, USERSPACE, PortIo
 
 if TYPE_CHECKING:
     from plait.lab.pool import LabPool

@@ -19,8 +19,8 @@ from pathlib import Path
 
 from plait.lab import directory
 from plait.lab.waiting import longest_increase, queued_s_by_thread
-from plait.net import namespaces
-from plait.net.netlink_messages import DUMP, ask, attributes
+from plait.net.devices import namespaces
+from plait.net.ip.netlink_messages import DUMP, ask, attributes
 
 _FIRST_SAMPLE_S = 0.1
 """The first packets leave undisturbed, because tests and benchmarks judge them."""

@@ -10,8 +10,9 @@ from typing import TypeVar
 
 from plait.lab.errors import CommandError, LabError
 from plait.lab.processes import recorded
-from plait.net import namespaces, programs
-from plait.net.offloads import checksum_offload_off
+from plait.net.devices import namespaces
+from plait.net.devices.offloads import checksum_offload_off
+from plait.net.processes import programs
 
 T = TypeVar("T")
 

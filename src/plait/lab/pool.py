@@ -21,7 +21,7 @@ from plait.lab.errors import LabError
 from plait.lab.host import POOL, LabHost, plait_command
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
-from plait.model.pool import OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
+from plait.model.cluster.pool import OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
 
 if TYPE_CHECKING:
     from plait.lab.lab import Lab

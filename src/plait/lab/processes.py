@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from plait.lab.errors import LabError
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 
 _PREFERRED = -10
 """The nice value that ovs-ctl(8) gives the daemons of Open vSwitch."""

@@ -17,7 +17,7 @@ from plait.lab.host import LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import BEFORE_FAR, FAR, FORWARDING, FROM_FAR, TO_FAR, addressed, connect_far
 from plait.lab.settings import Settings
-from plait.net.namespaces import output
+from plait.net.devices.namespaces import output
 
 _TABLE = "bridge provider"
 

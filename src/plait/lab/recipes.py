@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.lab.errors import LabError
-from plait.net import programs
+from plait.net.processes import programs
 from plait.store.url import Address
 
 USER = "plait"

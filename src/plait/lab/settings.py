@@ -4,7 +4,7 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.net.vswitch.types import USERSPACE, PortIo
+from plait.net.ovs.vswitch.types import USERSPACE, PortIo
 
 STORES = ("sqlite", "etcd", "redis", "valkey", "postgresql", "ovsdb", "zookeeper", "nats")
 MAX_HOSTS = 250

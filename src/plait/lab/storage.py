@@ -17,11 +17,11 @@ from plait.lab.processes import Process, spawn
 from plait.lab.recipes import RECIPES, Member
 from plait.lab.settings import Settings
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.own_modules import environment
+from plait.runtime.own_modules import environment
+from plait.runtime.tasks import closed_after
 from plait.store.api import Store, StoreError
 from plait.store.open import open_store
 from plait.store.url import Address
-from plait.tasks import closed_after
 
 CLIENT_PORT = 2379
 """The first member's port. Each member has two: one for clients, and the next one for its peers."""

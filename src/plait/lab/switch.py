@@ -13,7 +13,7 @@ from plait.lab.errors import CommandError, LabError
 from plait.lab.journal import Journal
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
-from plait.net import programs
+from plait.net.processes import programs
 
 SCHEMA = Path(os.environ.get("OVS_PKGDATADIR", "/usr/share/openvswitch"), "vswitch.ovsschema")
 _QUIET = ("-vconsole:off", "-vsyslog:off")

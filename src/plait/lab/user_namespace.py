@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from plait.lab.errors import LabError
-from plait.net import programs
-from plait.net.process_id import ProcessId
+from plait.net.processes import programs
+from plait.net.processes.process_id import ProcessId
 
 KEEPER = "user namespace"
 """The journal's name of the process that keeps the namespaces."""

@@ -40,11 +40,11 @@ from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
 from plait.manifest.plan.verdicts import ProjectJudge
 from plait.manifest.plan.warnings import of_placements, of_reviews
 from plait.manifest.text.reading import Entry, SourceFile, Statement
-from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_VNI, Port
-from plait.model.expected_drops import MAX_EXPECTED, ExpectedDrop
-from plait.model.policy import Group
+from plait.model.routing import host_uplink
+from plait.model.security.expected_drops import MAX_EXPECTED, ExpectedDrop
+from plait.model.security.policy import Group
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from plait.cluster.files import Paths
 from plait.cluster.pki import certificates
-from plait.input_file import load_key_pair
+from plait.runtime.input_file import load_key_pair
 
 
 class SelfSignedCertificate:

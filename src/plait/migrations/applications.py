@@ -5,8 +5,8 @@ The agent can't read users' folders, so the containers that the override file al
 
 from collections.abc import Collection, Iterable, Mapping
 
-from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
-from plait.model.docker import MovedProject
+from plait.model.compose.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.engines.docker import MovedProject
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.net.docker.containers import ComposeOrigin, ListedContainer
 

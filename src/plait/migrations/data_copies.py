@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from plait.model.applications import DataCopy, DataMount
+from plait.model.compose.applications import DataCopy, DataMount
 
 
 def shared_by_path(copy: DataCopy, mounts: Iterable[DataMount]) -> list[DataMount]:

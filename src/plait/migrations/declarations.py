@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from plait.intent.services.merging import as_declared, publication_name
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.model.services import Backend, Declaration, Readiness, Service
 
 

@@ -4,8 +4,9 @@ All tenants share that bridge. Relays up to 0.5.0 have marked these containers i
 end with them. `packaging/deb/preinst` reads the same marks. The functions block, and raise OSError.
 """
 
-from plait.model.docker import GATEWAY_BRIDGE
-from plait.net import links, nftables
+from plait.model.engines.docker import GATEWAY_BRIDGE
+from plait.net.devices import links
+from plait.net.netfilter import nftables
 
 _GUARDED, _CHOSEN = 0x706C0001, 0x706C0002
 """The groups of Plait's devices whose containers have the bridge: unasked, or by `plait.gateway=docker`."""

@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from plait.intent.lookup.physical_networks import find_host_uplink
-from plait.model.docker import DockerNetwork, is_of_docker
+from plait.model.engines.docker import DockerNetwork, is_of_docker
 from plait.model.entities import Port
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_below

@@ -16,10 +16,10 @@ from plait.intent.lookup import listing
 from plait.intent.policy.connections import Connection
 from plait.intent.restrictions import NamedRestrictions
 from plait.intent.targets import Target
-from plait.model.containers import by_container, container_key
+from plait.model.engines.containers import by_container, container_key
 from plait.model.entities import Port
-from plait.model.policy import PERSONAL, Group
-from plait.model.restrictions import Restrictions, Selector, Subject
+from plait.model.security.policy import PERSONAL, Group
+from plait.model.security.restrictions import Restrictions, Selector, Subject
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_below

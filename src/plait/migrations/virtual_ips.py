@@ -15,11 +15,11 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.intent.commit import spares
 from plait.intent.lookup.names import describe_port
-from plait.model import fault_kinds
 from plait.model.entities import Endpoint, LiveHost, Port, Subnet
-from plait.model.external import FloatingAddress, Publication
-from plait.model.faults import Fault
-from plait.model.topology import span
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.topology import span
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Change, EarlierAddresses, Key, LearnedAddresses
 from plait.model.view.view import View

@@ -13,8 +13,8 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.qos import Qos
-from plait.model.segments import (
+from plait.model.networks.qos import Qos
+from plait.model.networks.segments import (
     LAST_NUMBER,
     MAX_VLAN,
     DirectLink,

@@ -18,7 +18,7 @@ import msgspec
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, ProjectObject
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 
 MAX_WEIGHT = 16
 MAX_SLOTS = 1024

@@ -17,8 +17,8 @@ from typing import NamedTuple, TypeVar
 
 from plait.model import checks
 from plait.model.checks import Invalid, IPAddress, IPNetwork
-from plait.model.policy import Protocol
-from plait.model.qos import MAX_DSCP
+from plait.model.networks.qos import MAX_DSCP
+from plait.model.security.policy import Protocol
 
 Choice = TypeVar("Choice", bound=StrEnum)
 

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 import click
 
-from plait.input_file import decoded
 from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
+from plait.runtime.input_file import decoded
 
 
 class OneOf(click.Choice[str]):

@@ -6,8 +6,8 @@ from ipaddress import IPv6Network
 
 import msgspec
 
-from plait.model.dhcp_options import options_for, turned_off
 from plait.model.entities import Ipv6Mode, Network, Port, Subnet
+from plait.model.networks.dhcp_options import options_for, turned_off
 from plait.protocols.identity import link_local, server_duid, service_mac
 from plait.wire.dhcpv6 import Option, ntp_servers
 from plait.wire.domain_names import encode_names

@@ -11,8 +11,8 @@ Rule 4: a host that denies is not missed again before it has answered.
 from collections.abc import Iterable, Mapping, Set
 from zlib import crc32
 
+from plait.model.cluster.reachability import PROBED, PROBES_HOSTS
 from plait.model.entities import LiveHost
-from plait.model.reachability import PROBED, PROBES_HOSTS
 
 
 def next_on_ring(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:

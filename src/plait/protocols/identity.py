@@ -1,6 +1,6 @@
 """Addresses of a host's answers in a network: the same on every host, so that ports may move meanwhile."""
 
-from plait.model.addresses import dhcp_server_mac
+from plait.model.networks.addresses import dhcp_server_mac
 from plait.wire.dhcpv6 import link_layer_duid
 
 FALLBACK_SERVER = bytes((169, 254, 0, 67))

@@ -7,10 +7,10 @@ from ipaddress import IPv4Network
 
 import msgspec
 
-from plait.model.dhcp_options import is_served, options_for
 from plait.model.entities import FormerRole, Network, Port, Subnet
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.model.routers import RouterInterface
+from plait.model.networks.dhcp_options import is_served, options_for
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.model.routing.routers import RouterInterface
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
 from plait.wire.dhcp import NO_ADDRESS, Bootstrap, Option, classless_routes, encode_options, merge_routes
 from plait.wire.domain_names import encode_compressed_names

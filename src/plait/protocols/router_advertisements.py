@@ -11,7 +11,7 @@ from itertools import zip_longest
 import msgspec
 
 from plait.model.entities import Ipv6Mode, Network, Port, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.protocols.assignment import search_of, servers_of
 from plait.protocols.identity import link_local, service_mac
 from plait.protocols.lease import default_router

@@ -3,7 +3,7 @@
 import msgspec
 
 from plait.model.entities import FormerRole, Network, Subnet
-from plait.model.host_address import any_resolver, resolver_of
+from plait.model.networks.host_address import any_resolver, resolver_of
 from plait.model.view.lens import Lens
 
 _MAX_RESOLVERS = 3

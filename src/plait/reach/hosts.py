@@ -8,11 +8,11 @@ from typing import assert_never
 import msgspec
 from msgspec.structs import replace
 
+from plait.model.cluster.reachability import HostReachability
 from plait.model.entities import LiveHost
-from plait.model.reachability import HostReachability
 from plait.reach.liveness import Liveness
 from plait.reach.refusals import Refusals
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow

@@ -5,8 +5,8 @@ Rule 2: while the store is unavailable, no host is declared dead.
 Rule 3: after an outage records expire because leases could not be renewed, not because hosts died. So for
 `grace_s` after the outage, a host may write its expired record again, and is declared dead only if it has not
 done so by then.
-Rule 4: a host that probes show as unreachable (`model/reachability.py`) is dead `HEARING_S` later, unless it
-has denied that.
+Rule 4: a host that probes show as unreachable (`cluster/reachability.py`) is dead `HEARING_S` later, unless
+it has denied that.
 Rule 5: a report on another matter restarts this wait (the "hearing"), because denials may wait behind it in a
 busy store.
 Rule 6: a hearing passes in steps that never catch up, because an agent reads no denials while it stalls.

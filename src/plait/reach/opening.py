@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from plait.model.entities import LiveHost
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
 from plait.reach.api import Place, Reach
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions

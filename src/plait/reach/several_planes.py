@@ -29,7 +29,7 @@ from plait.reach.api import (
     unlike,
 )
 from plait.reach.merge import MergedEndpoints
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 log = structlog.get_logger("plait.reach")
 

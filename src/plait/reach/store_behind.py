@@ -14,7 +14,7 @@ import structlog
 
 from plait.model.entities import Endpoint
 from plait.reach.api import Interest, Place, Reach, ReachEvent, ReachUnavailable, require_own, unlike
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 log = structlog.get_logger("plait.reach")
 

@@ -25,7 +25,7 @@ from plait.reach.api import Interest, Outage, Place, ReachEvent, ReachUnavailabl
 from plait.reach.hosts import Living, living_hosts
 from plait.reach.refusals import Refusals
 from plait.reach.watch_events import WatchEvents
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import (
     ABSENT,

@@ -14,7 +14,7 @@ from plait.reach.api import InSync, Interest, Left, ReachEvent
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.reach.records import Records
 from plait.reach.refusals import Refusals
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow, read_together

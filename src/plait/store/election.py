@@ -5,12 +5,12 @@ from collections.abc import Callable, Coroutine
 from contextlib import aclosing
 from typing import NamedTuple
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends
 from plait.store import keys
 from plait.store.api import ABSENT, Committed, KeyAt, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
 from plait.store.lease import LeaseKeeper
-from plait.tasks import until_one_ends
 
 TTL_S = 5.0
 """How long there is no leader after the leader was killed."""

@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from plait.model.messages import Message, remedy_of
-from plait.retry import LAST_RETRY_S, Retry
+from plait.runtime.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import ABSENT, Change, Compacted, Revision, Snapshot, Store, StoreError
 

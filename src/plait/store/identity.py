@@ -15,8 +15,8 @@ from typing import ClassVar
 import msgspec
 
 from plait.model.checks import Invalid
+from plait.model.cluster.copy_age import CopyAge
 from plait.model.codec import decode
-from plait.model.copy_age import CopyAge
 from plait.model.entities import Entity
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, StoreError

@@ -12,20 +12,20 @@ from functools import cache, cached_property, lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from plait.model.applications import Application
-from plait.model.border import BorderReport
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
+from plait.model.cluster.pool import AgentlessHost, Controller, PoolMember
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
+from plait.model.compose.applications import Application
+from plait.model.engines.docker import DockerNetwork
+from plait.model.engines.label_needs import LabelReport
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
-from plait.model.grants import Confinement
-from plait.model.label_needs import LabelReport
-from plait.model.mesh import MeshHost
-from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
-from plait.model.pool import AgentlessHost, Controller, PoolMember
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.border import BorderReport
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.security.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys, relations
 from plait.store.api import Revision, Store, Write
 from plait.store.hooks import FEATURE_RECORDS

@@ -77,7 +77,7 @@ def open_file(url: str) -> "SqliteReader | None":
 
 
 def _refuse_without_agent(url: str) -> None:
-    from plait import agentless
+    from plait.runtime import agentless
 
     if agentless.lacks_store(url):
         raise StoreUnavailable(agentless.NO_STORE)

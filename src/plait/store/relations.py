@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from plait.model.dns_names import indexed_names, names_of_service
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
-from plait.model.mesh import MeshHost
-from plait.model.policy import PERSONAL, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.segments import place_of
+from plait.model.networks.dns_names import indexed_names, names_of_service
+from plait.model.networks.segments import place_of
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.security.policy import PERSONAL, Group, Rule
 from plait.model.services import Backend, Service
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 
 Derived = Iterator[tuple[str, str | Entity]]

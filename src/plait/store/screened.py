@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost
-from plait.model.grants import Confinement
 from plait.store import keys
 from plait.store.api import Item, Reader, Snapshot, Store
 from plait.store.reads import Items, read_all, readable, reported

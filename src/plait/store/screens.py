@@ -9,14 +9,14 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import decode, encode
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
+from plait.model.engines.label_needs import LabelNeed, LabelReport
+from plait.model.engines.traefik import TraefikReport
 from plait.model.entities import Health, LiveHost, PortStatus, Problem
-from plait.model.grants import Confinement
-from plait.model.label_needs import LabelNeed, LabelReport
-from plait.model.observation import Reason, Report, Sample, Verdict
-from plait.model.policy import Direction
-from plait.model.traefik import TraefikReport
+from plait.model.health.observation import Reason, Report, Sample, Verdict
+from plait.model.security.policy import Direction
 from plait.store import keys
 from plait.store.identity import HeldHost
 from plait.store.kinds import Screen, kind_at, screen_of, whole_record

@@ -14,8 +14,8 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from plait.input_file import load_authorities, load_key_pair, read_text
 from plait.model.messages import socket_text
+from plait.runtime.input_file import load_authorities, load_key_pair, read_text
 from plait.store.api import StoreError
 from plait.store.open import TLS_SUFFIX, options_of, split_url
 

@@ -27,12 +27,12 @@ from typing import ClassVar, TypeVar
 from msgspec.structs import replace
 
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import decode
 from plait.model.entities import Entity, Port
-from plait.model.external import FloatingAddress
-from plait.model.grants import Confinement
-from plait.model.policy import Rule
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Rule
 from plait.model.view.needs import Needs, RouterAddress, needs
 from plait.model.view.records import Arrival, Change, Key, KeyKind, Uplinks
 from plait.model.view.router_peers import gateway_hosts

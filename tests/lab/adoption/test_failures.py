@@ -14,7 +14,7 @@ from tests.lab.alerts.projects import Project
 from plait.diagnose.status import overview
 from plait.lab.errors import CommandError
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.model.accepted_problems import object_of
+from plait.model.health.accepted_problems import object_of
 
 
 def texts(server: Server, *wanted: str) -> list[str]:

@@ -15,8 +15,8 @@ from tests.lab.host_uplink.servers import ask, serving
 
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net import namespaces
-from plait.net.dns_redirect import DOCKER
+from plait.net.containers.dns_redirect import DOCKER
+from plait.net.devices import namespaces
 
 SLEEP = "sleep", "3000"
 SERVER, CLIENT, TUNNEL_PORT = "10.8.0.1", "10.8.0.2", 1194

@@ -16,7 +16,7 @@ _LOOPBACK = "com.docker.network.bridge.host_binding_ipv4"
 _PROVIDE = """
 from plait.docker.adoption import adopting
 from plait.cli.session import Session
-from plait.model.docker import NetworkDefinition
+from plait.model.engines.docker import NetworkDefinition
 
 session = Session()
 network = NetworkDefinition(name="shop_default", labels={"com.docker.compose.project": "shop"})

@@ -16,7 +16,7 @@ from tests.support.traefik import TRAEFIK, needs_traefik
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

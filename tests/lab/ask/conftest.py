@@ -11,7 +11,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network, ReachMode
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 
 class Asked(Routed):

@@ -23,7 +23,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
-from plait.model.policy import Action, Direction
+from plait.model.security.policy import Action, Direction
 from plait.wire.announcement import origin_of
 
 

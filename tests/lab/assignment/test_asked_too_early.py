@@ -16,7 +16,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolution import Sender, decode_answer, encode_question

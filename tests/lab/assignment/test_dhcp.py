@@ -16,7 +16,7 @@ from plait.intent import Intent
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption, HostRoute
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 from plait.wire.datagram import decode_datagram
 from plait.wire.dhcp import DhcpMessageType, Option
 from plait.wire.errors import MalformedMessage

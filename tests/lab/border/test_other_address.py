@@ -22,8 +22,8 @@ from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain
-from plait.net import wireguard
-from plait.net.vswitch.types import USERSPACE
+from plait.net.devices import wireguard
+from plait.net.ovs.vswitch.types import USERSPACE
 from plait.wire.internet import checksum
 
 pytestmark = pytest.mark.slow

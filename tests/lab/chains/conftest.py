@@ -26,7 +26,7 @@ from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Protocol
+from plait.model.security.policy import Action, Protocol
 
 STREAM_PORT = 5001
 PORTS = (

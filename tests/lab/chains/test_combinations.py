@@ -15,7 +15,7 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.answering import TCP_PORT, UDP_PORT
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 
 pytestmark = pytest.mark.slow

@@ -18,8 +18,8 @@ from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
-from plait.model.connectivity import Request, Stage
-from plait.net.process_id import ProcessId
+from plait.model.health.connectivity import Request, Stage
+from plait.net.processes.process_id import ProcessId
 from plait.store import keys
 
 

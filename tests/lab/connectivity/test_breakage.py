@@ -22,8 +22,8 @@ from tests.lab.connectivity.conftest import (
 
 from plait.lab import netns
 from plait.lab.lab import Lab
-from plait.model.connectivity import CLIENT, Stage, project_of
-from plait.net.namespaces import run
+from plait.model.health.connectivity import CLIENT, Stage, project_of
+from plait.net.devices.namespaces import run
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ import pytest
 
 from plait.frontends.connectivity import exchanges
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import PrivateNamespace
+from plait.net.devices.namespaces import PrivateNamespace
 
 
 async def test_closed_connections_release_their_namespace_when_the_peer_is_gone(

@@ -21,8 +21,8 @@ from tests.lab.connectivity.conftest import (
 
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.connectivity import Stage
-from plait.net.process_id import ProcessId
+from plait.model.health.connectivity import Stage
+from plait.net.processes.process_id import ProcessId
 
 pytestmark = pytest.mark.slow
 

@@ -14,8 +14,8 @@ from tests.support.internet import PATIENCE_S, Internet, upstream_of
 from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net import namespaces
-from plait.net.dns_redirect import DOCKER
+from plait.net.containers.dns_redirect import DOCKER
+from plait.net.devices import namespaces
 
 
 @pytest.fixture(scope="package")

@@ -23,9 +23,9 @@ from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.net import namespaces
-from plait.net.dns_redirect import redirect
-from plait.net.process_id import ProcessId
+from plait.net.containers.dns_redirect import redirect
+from plait.net.devices import namespaces
+from plait.net.processes.process_id import ProcessId
 
 TRANSPORTS = socket.SOCK_DGRAM, socket.SOCK_STREAM
 

@@ -26,8 +26,8 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.model.addresses import is_host_mac
-from plait.model.host_uplink import GATEWAY
+from plait.model.networks.addresses import is_host_mac
+from plait.model.routing.host_uplink import GATEWAY
 
 slow = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.direct import ECHO_PORT, MESSAGE_PORT
+from plait.model.underlay.direct import ECHO_PORT, MESSAGE_PORT
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
 
 

@@ -23,9 +23,9 @@ from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
-from plait.net.namespaces import run
+from plait.net.devices.namespaces import run
 
 DIRECT = TransportChoice.DIRECT
 LINKS = {"h1": 0, "h2": 0, "h3": 1}

@@ -17,7 +17,7 @@ from plait.lab.answering import TCP_PORT, UDP_PORT, Answering, connect
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.model.entities import TransportChoice
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 
 pytestmark = pytest.mark.slow

@@ -16,7 +16,7 @@ from plait.lab.errors import LabError, require
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Network
-from plait.model.policy import CLOSED
+from plait.model.security.policy import CLOSED
 from plait.store import keys
 
 _numbers = count(1)

@@ -10,7 +10,7 @@ import dns.message
 import dns.rcode
 import dns.rrset
 
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 OWN_NAMES, OWN_ANSWER = ("mail.corp.example.", "printer."), "192.0.2.25"
 

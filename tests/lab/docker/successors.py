@@ -12,8 +12,8 @@ from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.http_server import HttpResponse
-from plait.net.unix_http import serving
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import serving
 
 ADDRESS, MAC = "10.78.0.9", "02:00:00:00:00:78"
 SUBNET = "--subnet=10.78.0.0/24"

@@ -22,7 +22,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import CLOSED, Direction, Protocol
+from plait.model.security.policy import CLOSED, Direction, Protocol
 from plait.store import keys
 
 

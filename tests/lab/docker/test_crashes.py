@@ -19,7 +19,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Port
-from plait.model.policy import CLOSED
+from plait.model.security.policy import CLOSED
 
 
 def ports(lab: Lab, network: str) -> list[Port]:

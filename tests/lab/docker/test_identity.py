@@ -14,7 +14,7 @@ from plait.lab.errors import CommandError
 from plait.lab.image import IMAGE, PAGE
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction
+from plait.model.security.policy import Action, Direction
 
 NEWEST = Path(os.environ.get("PLAIT_COMPOSE", Path(sys.prefix, "machines/compose/bin/docker-compose")))
 FETCH = "wget -qO- http://db/"

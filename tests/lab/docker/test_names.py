@@ -13,7 +13,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.networks.host_address import LINK_LOCAL_V4
 
 
 def found(engine: Engine, container: str, name: str, type: str = "A") -> set[str]:

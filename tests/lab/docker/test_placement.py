@@ -11,8 +11,8 @@ from tests.lab.docker.outage import needs_store
 from plait.diagnose.status import overview
 from plait.lab.errors import CommandError
 from plait.lab.waiting import wait_until
-from plait.model.accepted_problems import identity_of
-from plait.model.applications import Machine
+from plait.model.compose.applications import Machine
+from plait.model.health.accepted_problems import identity_of
 
 SERVER = "image: lab, command: [httpd, -f], stop_signal: SIGKILL, restart: always"
 

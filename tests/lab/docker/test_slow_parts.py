@@ -17,7 +17,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 LISTING = {"delay_s": 0.0, "fails": False}
 """How the proxy treats a request for the list of containers."""

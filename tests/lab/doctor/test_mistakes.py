@@ -7,7 +7,7 @@ from tests.lab.pool.conftest import mixed
 
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.netlink import has_kernel_datapath
+from plait.net.ip.netlink import has_kernel_datapath
 
 pytestmark = pytest.mark.slow
 

@@ -23,7 +23,7 @@ from plait.lab.outside import BRIDGE as OUTSIDE
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Transport
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 from plait.store import keys
 from plait.store.api import Put, StoreError

@@ -17,7 +17,7 @@ from plait.intent.cluster.host_states import host_states
 from plait.lab.endpoint import Endpoint
 from plait.lab.outside import FAR_V6, GATEWAY_V4
 from plait.lab.waiting import wait_until
-from plait.net.vswitch.types import KERNEL
+from plait.net.ovs.vswitch.types import KERNEL
 
 RULE = "--name web --domain *.example.com --port 443"
 

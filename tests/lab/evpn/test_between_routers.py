@@ -16,7 +16,7 @@ from plait.lab.frontend import Frontend
 from plait.lab.host import plait_command
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 from plait.store.open import open_store
 
 pytestmark = pytest.mark.slow

@@ -18,9 +18,9 @@ from plait.lab.host import BRIDGE, LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol, Rule
-from plait.net.vswitch.saved_flows import file_of, try_lock
-from plait.net.vswitch.types import USERSPACE
+from plait.model.security.policy import Direction, Protocol, Rule
+from plait.net.ovs.vswitch.saved_flows import file_of, try_lock
+from plait.net.ovs.vswitch.types import USERSPACE
 
 DROP_IN = Path(__file__).parents[3] / "packaging/ovs-vswitchd.conf"
 

@@ -18,8 +18,8 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.storage import CLIENT_PORT
 from plait.lab.waiting import wait_until
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Put
 

@@ -8,7 +8,7 @@ from tests.lab.policy.probes import address_of
 
 from plait.lab import netns
 from plait.lab.streams import TcpStream
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 
 pytestmark = pytest.mark.slow
 

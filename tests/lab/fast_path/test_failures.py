@@ -26,8 +26,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol, Rule
-from plait.net import links
+from plait.model.security.policy import Direction, Protocol, Rule
+from plait.net.devices import links
 
 LARGEST_MAP = 65536
 

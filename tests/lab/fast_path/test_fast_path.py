@@ -24,7 +24,7 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 
 STREAM_BYTES = 4 << 20

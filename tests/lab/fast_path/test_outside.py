@@ -16,7 +16,7 @@ from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 
 PORT = 5001

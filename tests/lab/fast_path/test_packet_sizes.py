@@ -17,8 +17,8 @@ from plait.lab.host import UNDERLAY_LINK, plait_command
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.net.offloads import checksum_offload_off, checksum_offload_on
-from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
+from plait.net.devices.offloads import checksum_offload_off, checksum_offload_on
+from plait.net.devices.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from plait.intent.errors import Taken
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 pytestmark = pytest.mark.slow
 

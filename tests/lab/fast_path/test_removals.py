@@ -9,7 +9,7 @@ from tests.lab.policy.conftest import MakeGroup, MakeRule
 
 from plait.cli.main import run
 from plait.lab.lab import Lab
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 REMOVALS = int(os.environ.get("PLAIT_REMOVALS", "3"))
 """In each of the eight cases."""

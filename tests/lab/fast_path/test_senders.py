@@ -11,7 +11,7 @@ from plait.lab import netns
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 
 
 def bound(namespace: str, address: str, port: int) -> socket.socket:

@@ -23,8 +23,8 @@ from plait.lab import netns
 from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.waiting import wait_until
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
-from plait.model.grants import Confinement
 from plait.store import keys
 from plait.store.api import Delete, Put
 

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from tests.support.daemons.api import ApiServer, api_server
 
-from plait import own_modules
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.runtime import own_modules
 
 PATIENCE_S = 60
 PLAIT = (sys.executable, "-m", "plait.cli.main")

@@ -38,7 +38,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 
 pytestmark = pytest.mark.slow

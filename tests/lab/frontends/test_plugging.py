@@ -27,7 +27,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import DhcpOption
-from plait.net import links, namespaces
+from plait.net.devices import links, namespaces
 from plait.net.host_uplink import link
 
 

@@ -17,8 +17,8 @@ from plait.lab.host import plait_command
 from plait.lab.image import write_image
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import Action
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from plait.lab.engine import Engine
 from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
-from plait.net.namespaces import inside, output
+from plait.net.devices.namespaces import inside, output
 
 PRIVATE = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")
 

@@ -28,7 +28,7 @@ from plait.lab.host import plait_command
 from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 EVERY = 7777
 HOST_GATEWAY = "172.17.0.1"

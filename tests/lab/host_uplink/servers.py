@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from plait.lab import netns
 from plait.lab.answering import family_of
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 PATIENCE_S = 10
 """For an answer that must come."""

@@ -17,9 +17,9 @@ from plait.lab import netns
 from plait.lab.answering import client_socket
 from plait.lab.waiting import wait_until
 from plait.model.entities import LiveHost
-from plait.model.host_uplink import is_private
-from plait.model.policy import Protocol
-from plait.net.namespaces import output
+from plait.model.routing.host_uplink import is_private
+from plait.model.security.policy import Protocol
+from plait.net.devices.namespaces import output
 from plait.store import keys
 from plait.store.reads import read_object
 

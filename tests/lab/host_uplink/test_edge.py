@@ -28,9 +28,9 @@ from plait.lab.image import IMAGE
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.host_address import METADATA_V4
-from plait.model.host_uplink import GATEWAY, PROXY
-from plait.net.namespaces import inside
+from plait.model.networks.host_address import METADATA_V4
+from plait.model.routing.host_uplink import GATEWAY, PROXY
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.docker import INTERFACE_NAME
+from plait.model.engines.docker import INTERFACE_NAME
 
 pytestmark = pytest.mark.slow
 

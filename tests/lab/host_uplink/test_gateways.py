@@ -13,7 +13,7 @@ from plait.frontends.engines.options import HOST_BINDING
 from plait.intent.external.publishing import PortNumber
 from plait.lab.errors import CommandError
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 PORT = 8101
 _OPTIONS = {"4": (), "6": ("--ipv6", "--ipv4=false"), "46": ("--ipv6",)}

@@ -24,9 +24,9 @@ from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import nftables
+from plait.model.networks.host_address import LINK_LOCAL_V4
 from plait.net.host_uplink.ruleset import Ruleset
+from plait.net.netfilter import nftables
 
 
 def works(servers: Servers) -> None:

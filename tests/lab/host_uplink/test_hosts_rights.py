@@ -11,8 +11,8 @@ from plait.lab import netns
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.host_uplink import GATEWAY, PROXY
-from plait.net.host_networks_guard import TABLE
+from plait.model.routing.host_uplink import GATEWAY, PROXY
+from plait.net.netfilter.host_networks_guard import TABLE
 
 BRIDGE = {4: "172.17.0.1", 6: "fd00:17::1"}
 MASQUERADE = """table inet others {

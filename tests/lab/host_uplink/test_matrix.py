@@ -29,7 +29,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 
 pytestmark = pytest.mark.slow
 

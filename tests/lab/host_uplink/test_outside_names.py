@@ -19,8 +19,8 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net.namespaces import inside
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

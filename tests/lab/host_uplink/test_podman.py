@@ -25,7 +25,7 @@ from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 __all__ = ["folder", "podmans", "root"]
 

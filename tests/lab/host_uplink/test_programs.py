@@ -15,7 +15,7 @@ from tests.support.traefik import TRAEFIK, needs_traefik
 from plait.lab.image import IMAGE, PAGE
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.host_uplink import PROXY
+from plait.model.routing.host_uplink import PROXY
 
 pytestmark = pytest.mark.slow
 

@@ -21,8 +21,8 @@ from plait.lab.answering import client_socket, family_of
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.host_uplink import GATEWAY, PROXY
-from plait.model.policy import Protocol
+from plait.model.routing.host_uplink import GATEWAY, PROXY
+from plait.model.security.policy import Protocol
 
 FAR = {4: FAR_V4, 6: FAR_V6}
 FRAGMENTED = os.urandom(4000)

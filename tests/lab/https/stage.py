@@ -24,7 +24,7 @@ from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Problem
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 from plait.store import keys
 from plait.store.api import Snapshot
 

@@ -12,7 +12,7 @@ from plait.lab import netns
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net.unix_http import listen, whole
+from plait.net.http.unix_http import listen, whole
 
 pytestmark = pytest.mark.slow
 

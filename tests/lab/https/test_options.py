@@ -21,7 +21,7 @@ from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

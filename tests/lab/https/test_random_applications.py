@@ -33,8 +33,8 @@ from plait.diagnose.why import Question, why
 from plait.features.suggest.recording import decoded
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
-from plait.net.namespaces import inside
+from plait.model.security.policy import Protocol
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from tests.lab.https.stage import Stage
 from plait.lab.internet.ca import NAME
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 pytestmark = pytest.mark.slow
 

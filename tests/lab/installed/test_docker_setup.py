@@ -10,7 +10,7 @@ from tests.lab.installed.conftest import ROOT, Machine
 from plait.lab.errors import LabError, require
 from plait.lab.image import write_image
 from plait.lab.waiting import wait_until
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 
 DAEMON_JSON = "/etc/docker/daemon.json"
 BEFORE = '{ "dns": ["192.0.2.53"] }'

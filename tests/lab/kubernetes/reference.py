@@ -6,7 +6,7 @@ import shutil
 from tests.lab.kubernetes.cluster import Cluster
 
 from plait.lab import netns
-from plait.net.namespaces import output
+from plait.net.devices.namespaces import output
 
 
 def _subnets(node):

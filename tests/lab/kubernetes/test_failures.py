@@ -16,8 +16,8 @@ from tests.lab.kubernetes.pods import fetch, is_closed, settle, soon, start
 from plait.lab import netns
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait.store import keys
-from plait.tasks import closed_after, until_one_ends
 from plait_kubernetes.api import Api, ApiFailed, Watches
 from plait_kubernetes.network import reporter
 from plait_kubernetes.objects import KINDS, NetworkPolicy

@@ -20,7 +20,7 @@ from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab
 from plait.lab.leaves import SWITCHES, Fabric
 from plait.lab.pinger import Pinger
-from plait.net.namespaces import output
+from plait.net.devices.namespaces import output
 from plait.wire.announcement import Announcement, encode_announcement
 
 WEB, API = ("10.1.0.10", "fd00:1::10"), ("10.2.0.10", "fd00:2::10")

@@ -14,7 +14,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
 from plait.model.entities import Health, Port
-from plait.model.libvirt import interface_id
+from plait.model.networks.libvirt import interface_id
 from plait.store import keys
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ from plait.intent import PortSpec
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.model.libvirt import interface_id
+from plait.model.networks.libvirt import interface_id
 
 UUID = "0a1b2c3d-4e5f-4000-8000-000000000000"
 NOVAS_TAP, LIBVIRTS_TAP = f"tap{UUID[:11]}", "vnet0"

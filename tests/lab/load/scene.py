@@ -27,7 +27,7 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait.model.services import ServicePort
 
 PLACES = {"near": "within a host", "remote": "between two hosts"}

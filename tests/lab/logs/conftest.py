@@ -9,12 +9,12 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import create_network
 from tests.lab.forward.laptop import PATIENCE_S, PLAIT, Site, site_of
 
-from plait import own_modules
 from plait.intent.cluster.containers import read_containers
 from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.runtime import own_modules
 
 
 @pytest.fixture(scope="package")

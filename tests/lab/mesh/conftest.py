@@ -10,7 +10,7 @@ from tests.support.traffic.tunnelled import frames
 
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
-from plait.model.mesh import NEW_PORT
+from plait.model.underlay.mesh import NEW_PORT
 
 PORT = NEW_PORT
 

@@ -9,8 +9,8 @@ from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
-from plait.model.mesh import NEW_NETWORK
-from plait.net.vswitch.types import USERSPACE
+from plait.model.underlay.mesh import NEW_NETWORK
+from plait.net.ovs.vswitch.types import USERSPACE
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.net import wireguard
+from plait.net.devices import wireguard
 
 PATIENCE_S = 120
 

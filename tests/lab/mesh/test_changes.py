@@ -18,8 +18,8 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
-from plait.net import wireguard
-from plait.net.sockets import in_use
+from plait.net.devices import wireguard
+from plait.net.transport.sockets import in_use
 from plait.store import keys
 
 pytestmark = pytest.mark.slow

@@ -27,13 +27,13 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint as LabEndpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Transport
-from plait.model.flooding import FRAMES
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.networks.flooding import FRAMES
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.model.services import Declaration, ServicePort
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 from plait.model.view.announced import endpoint_of
 from plait.store import keys
 from plait.store.api import Delete, Put

@@ -14,9 +14,9 @@ from plait.diagnose.why import Question, why_from_outside
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.store import keys
 from plait.store.api import Put
 
@@ -27,7 +27,7 @@ import asyncio, sys
 from plait.features.forward.callback import StoreConnector
 from plait.features.forward.spec import ForwardSpec
 from plait.store.open import open_store
-from plait.tasks import closed_after
+from plait.runtime.tasks import closed_after
 
 async def check(url, port):
     async with closed_after(open_store(url)) as store:

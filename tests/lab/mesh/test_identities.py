@@ -10,10 +10,10 @@ from plait.diagnose.status import overview
 from plait.intent import Intent
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost
-from plait.net import wireguard
+from plait.model.underlay.mesh import MeshHost
+from plait.net.devices import wireguard
 from plait.store import keys
 from plait.store.api import Put
 

@@ -26,8 +26,8 @@ from plait.lab.errors import CommandError
 from plait.lab.host import UNDERLAY_LINK
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S
-from plait.net import wireguard
+from plait.model.underlay.mesh import KEY_COMPONENT, KEY_LASTS_S
+from plait.net.devices import wireguard
 
 OPTIONS: dict[str, str | int] = {"reach": "watch,gossip", "lease_ttl_s": 60}
 FIREWALL = f"""table ip firewall {{

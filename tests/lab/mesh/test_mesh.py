@@ -25,10 +25,10 @@ from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
-from plait.net import wireguard
-from plait.net.lent_sockets import ROOM_BYTES
-from plait.net.sockets import users
-from plait.net.vswitch.types import KERNEL
+from plait.net.devices import wireguard
+from plait.net.ovs.vswitch.types import KERNEL
+from plait.net.transport.lent_sockets import ROOM_BYTES
+from plait.net.transport.sockets import users
 
 
 def changes_of_routing() -> socket.socket:

@@ -26,9 +26,9 @@ from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Transport
-from plait.model.mesh import MIGRATION_COMPONENT
-from plait.model.tunnels import DEFAULT_PORTS
-from plait.net.vswitch.types import KERNEL
+from plait.model.underlay.mesh import MIGRATION_COMPONENT
+from plait.model.underlay.tunnels import DEFAULT_PORTS
+from plait.net.ovs.vswitch.types import KERNEL
 
 pytestmark = pytest.mark.slow
 

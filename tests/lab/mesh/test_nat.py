@@ -11,8 +11,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
-from plait.model.mesh import MeshHost
-from plait.net import wireguard
+from plait.model.underlay.mesh import MeshHost
+from plait.net.devices import wireguard
 from plait.store import keys
 
 

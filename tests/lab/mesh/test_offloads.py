@@ -8,8 +8,8 @@ from tests.lab.mesh.devices import address_of, way_of
 from plait.lab import netns
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
-from plait.net import wireguard
-from plait.net.offloads import has_checksum_offload
+from plait.net.devices import wireguard
+from plait.net.devices.offloads import has_checksum_offload
 
 pytestmark = pytest.mark.slow
 

@@ -24,7 +24,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Endpoint as Announced
 from plait.model.entities import Network
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.reach.watch import WatchReach
 

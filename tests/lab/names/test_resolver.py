@@ -22,7 +22,7 @@ from plait.lab.errors import CommandError
 from plait.lab.host import BRIDGE, LabHost
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.net.host_services import place_of
+from plait.net.devices.host_services import place_of
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.store import keys
 
 

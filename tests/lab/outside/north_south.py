@@ -24,7 +24,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication, V6Egress
+from plait.model.routing.external import FloatingAddress, Publication, V6Egress
 from plait.wire.icmp import too_big
 
 FAR = {4: FAR_V4, 6: FAR_V6}

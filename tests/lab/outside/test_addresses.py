@@ -12,7 +12,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE as OUTSIDE
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, HostSnatAddresses
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses
 from plait.wire.announcement import Announcement, encode_announcement
 
 pytestmark = pytest.mark.slow

@@ -16,7 +16,7 @@ from plait.lab.outside import FAR_V4
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Ipv6Mode, Network
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.networks.host_address import LINK_LOCAL_V4
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

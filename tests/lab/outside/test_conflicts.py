@@ -21,7 +21,7 @@ from plait.lab.outside import BRIDGE, SUBNET_V4, SUBNET_V6
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolution import decode_sender
 

@@ -14,7 +14,7 @@ from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 
 
 def test_a_port_that_a_runtime_publishes_leads_to_the_container_and_goes_with_it(

@@ -47,7 +47,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
 

@@ -11,7 +11,7 @@ from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
 from plait.lab.outside import GATEWAY_V4, GATEWAY_V6
 from plait.model.entities import Network
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 
 SUBNETS = {"203.0.113.16/28": GATEWAY_V4, "2001:db8:ffff:0:1::/80": GATEWAY_V6}
 

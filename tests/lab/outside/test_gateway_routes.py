@@ -33,8 +33,8 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.policy import Direction, Protocol
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.security.policy import Direction, Protocol
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 
 @pytest.fixture

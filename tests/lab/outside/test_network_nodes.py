@@ -39,8 +39,8 @@ from plait.lab.netns import ip_batch
 from plait.lab.outside import BRIDGE
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, V6Egress
-from plait.model.policy import Action
+from plait.model.routing.external import FloatingAddress, V6Egress
+from plait.model.security.policy import Action
 
 FIRST, SECOND, COMPUTE = "h1", "h2", "h3"
 _ports = count(5100)

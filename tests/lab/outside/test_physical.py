@@ -26,7 +26,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Ipv6Mode, Network
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 from plait.wire.internet import PROTO_ICMP
 
 pytestmark = pytest.mark.lab

@@ -28,7 +28,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 FAR = {4: FAR_V4, 6: FAR_V6}
 

@@ -33,7 +33,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Action, Protocol
+from plait.model.security.policy import Action, Protocol
 from plait.model.services import ServicePort
 from plait.wire.internet import TCP_ACK, TCP_SYN
 

@@ -24,7 +24,7 @@ from plait.lab.outside import BRIDGE
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Ipv6Mode, Network
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 
 pytestmark = pytest.mark.lab
 

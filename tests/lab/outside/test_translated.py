@@ -32,7 +32,7 @@ from plait.lab.outside import GATEWAY_V4, GATEWAY_V6
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 __all__ = ("addresses", "group", "rule")
 

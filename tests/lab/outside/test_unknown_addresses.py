@@ -33,7 +33,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair
 from plait.model.entities import Endpoint as Announced
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 from plait.store import keys
 from plait.store.reads import read_below
 

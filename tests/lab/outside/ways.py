@@ -14,8 +14,8 @@ from plait.lab.outside import FAR_V4, FAR_V6, SUBNET_V4, SUBNET_V6
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses, V6Egress
-from plait.model.routers import Router
+from plait.model.routing.external import HostSnatAddresses, V6Egress
+from plait.model.routing.routers import Router
 from plait.store import keys
 
 POOL_V4 = ("203.0.113.20", "203.0.113.99")

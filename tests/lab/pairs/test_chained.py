@@ -15,7 +15,7 @@ from plait.features.chains.model import FunctionMode, OnFailure
 from plait.lab.answering import UDP_PORT, client_socket
 from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 pytestmark = pytest.mark.slow
 

@@ -18,7 +18,7 @@ from plait.lab.image import write_image
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 
 def remove(lab: Lab, podmans: Podmans, network: str) -> None:

@@ -10,7 +10,7 @@ import pytest
 from plait.intent import IntentError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, AddressGroup, Direction, Group, Rule
+from plait.model.security.policy import Action, AddressGroup, Direction, Group, Rule
 
 _numbers = count(1)
 

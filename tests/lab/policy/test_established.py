@@ -15,7 +15,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 
 @pytest.mark.parametrize("client_host", [pytest.param("h1", marks=pytest.mark.slow), "h2"])

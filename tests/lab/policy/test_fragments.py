@@ -16,7 +16,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 SIZE_BYTES = 6000
 FRAGMENTS = 5

@@ -15,7 +15,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol, Rule
+from plait.model.security.policy import Direction, Protocol, Rule
 
 pytestmark = [
     pytest.mark.slow,

@@ -12,7 +12,7 @@ from plait.intent import Intent
 from plait.intent.policy.barriers import wait_for_entries, wait_for_members
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Logged, Protocol, Rule
+from plait.model.security.policy import Action, Direction, Logged, Protocol, Rule
 
 pytestmark = pytest.mark.slow
 

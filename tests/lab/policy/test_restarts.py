@@ -15,7 +15,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 
 AGENT = "h1"
 CHUNK_BYTES = 2048

@@ -14,7 +14,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 FAMILIES = (4, 6)
 HOME = {4: "10.0.0.0/24", 6: "fd00:10::/64"}

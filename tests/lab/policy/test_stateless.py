@@ -10,7 +10,7 @@ from tests.lab.policy.probes import connected, ping, tcp, udp
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 CLIENTS: dict[str, Any] = {"protocol": Protocol.TCP, "ports": (32768, 60999)}
 """The answers that TCP clients get; Linux chooses these ports."""

@@ -21,7 +21,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 from plait.store import keys
 
 pytestmark = pytest.mark.slow

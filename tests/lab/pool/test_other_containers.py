@@ -14,7 +14,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.networks.host_address import LINK_LOCAL_V4
 
 
 def resolving(engine: Engine, first_server: str) -> set[str]:

@@ -15,7 +15,7 @@ from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.model.entities import TransportChoice
-from plait.net.netlink import has_kernel_datapath
+from plait.net.ip.netlink import has_kernel_datapath
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ from tests.lab.reference.shop import PAYMENT_NAME, Shop, container_of
 from tests.support.peers import neighbours, reference
 
 from plait.lab.outside import FAR_V4
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 Observed = dict[str, object]
 

@@ -32,7 +32,7 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 
 HOST_NAME, PAYMENT_NAME = "shop.example.com", "pay.example.net"
 PUBLISHED_PORT = 8080

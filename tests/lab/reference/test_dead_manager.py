@@ -13,7 +13,7 @@ from plait.lab import netns
 from plait.lab.errors import CommandError
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 
 pytestmark = pytest.mark.slow
 

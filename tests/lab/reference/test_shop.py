@@ -8,7 +8,7 @@ from tests.lab.reference.shop import HOST_NAME, PAYMENT_NAME, TOGETHER, Servers,
 
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.model.domains import is_public
+from plait.model.security.domains import is_public
 
 
 @pytest.fixture(scope="package")

@@ -14,8 +14,8 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import DEFAULT_PROJECT, Network, Transport, TransportChoice
-from plait.model.policy import Action
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Action
 
 T = TypeVar("T")
 _numbers = count(1)

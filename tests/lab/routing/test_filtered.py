@@ -8,7 +8,7 @@ from tests.lab.routing.conftest import VERSIONS, Routed, address, gateways, wait
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.streams import TcpStream
-from plait.model.policy import Action
+from plait.model.security.policy import Action
 
 pytestmark = pytest.mark.slow
 

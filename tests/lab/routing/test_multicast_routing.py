@@ -16,8 +16,8 @@ from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
-from plait.model.policy import Direction, Protocol
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Direction, Protocol
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, Service, ServicePort
 
 STREAM_PORT = 5001

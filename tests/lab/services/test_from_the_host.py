@@ -22,8 +22,9 @@ from plait.lab.answering import TCP_PORT, Client, client_socket, connect, family
 from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
 from plait.model.entities import Port
-from plait.model.policy import Direction, Protocol, Rule
-from plait.net import links, netlink
+from plait.model.security.policy import Direction, Protocol, Rule
+from plait.net.devices import links
+from plait.net.ip import netlink
 
 
 def restart(host: LabHost, networks: str = "") -> None:

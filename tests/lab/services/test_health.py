@@ -22,9 +22,9 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode
-from plait.model.policy import Action, Protocol
+from plait.model.security.policy import Action, Protocol
 from plait.model.services import BackendHealth, Check, HealthCheck, Service, ServicePort
-from plait.net import namespaces
+from plait.net.devices import namespaces
 from plait.store import keys
 
 ADDRESSES = ("10.0.0.9", "fd00:10::9")

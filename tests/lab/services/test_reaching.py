@@ -14,7 +14,7 @@ from tests.support.traffic.wire import Wire
 from plait.lab.answering import connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, ServicePort
 
 both = pytest.mark.parametrize("version", VERSIONS)

@@ -15,7 +15,7 @@ from plait.lab.answering import TCP_PORT, client_socket, connect, family_of
 from plait.lab.endpoint import Endpoint
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 
 pytestmark = pytest.mark.slow

@@ -15,7 +15,7 @@ from tests.lab.specification.sides import Side, soon
 
 from plait.lab.outside import FAR_V4
 from plait.lab.switch import run
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 BRIDGE = "com.docker.network.bridge."
 Namespace = str | Path

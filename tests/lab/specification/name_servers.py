@@ -21,8 +21,8 @@ from tests.lab.specification.sides import Container, soon
 
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.net import namespaces
-from plait.net.dns_redirect import DOCKER
+from plait.net.containers.dns_redirect import DOCKER
+from plait.net.devices import namespaces
 
 HOST_SERVERS = FAR_V4, "127.0.0.54", "127.0.0.55", "127.0.0.56"
 RESOLV_CONF = "".join(f"nameserver {server}\n" for server in HOST_SERVERS)

@@ -8,7 +8,7 @@ from tests.lab.specification.connections import BRIDGE, Node, answered, connect,
 from tests.lab.specification.rows import Row, scenario
 
 from plait.lab.outside import FAR_V4
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 TRUSTED, MODE = f"{BRIDGE}trusted_host_interfaces", f"{BRIDGE}gateway_mode_ipv4"
 WITHOUT_NAT = {f"{BRIDGE}enable_ip_masquerade": "false"}

@@ -13,7 +13,7 @@ from tests.lab.specification.rows import Row, scenario
 from tests.lab.specification.sides import Container, soon
 
 from plait.lab.outside import FAR_V4, FAR_V6
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 WITH_PORTS = {
     "B235": Row([]),

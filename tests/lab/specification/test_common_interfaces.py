@@ -5,7 +5,7 @@ from tests.lab.specification.rows import Row, scenario
 from tests.lab.specification.sides import REFUSED, WAIT, soon
 
 from plait.lab.image import IMAGE
-from plait.model.docker import INTERFACE_NAME
+from plait.model.engines.docker import INTERFACE_NAME
 
 CHOSEN = {"IPv4Address": "10.61.0.9", "IPv6Address": "fd00:61::9"}
 FIRST_MAC, LATER_MAC = "02:61:00:00:00:01", "02:62:00:00:00:01"

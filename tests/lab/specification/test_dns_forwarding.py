@@ -19,7 +19,7 @@ from tests.lab.specification.name_servers import (
 from tests.lab.specification.rows import Row, scenario
 
 from plait.lab.outside import FAR_V4
-from plait.net.dns_redirect import DOCKER
+from plait.net.containers.dns_redirect import DOCKER
 
 FRONT, VAULT = "10.74.0.0/24", "10.75.0.0/24"
 FAR, CLIENT, IN_VAULT = "10.74.0.20", "10.74.0.21", "10.75.0.20"

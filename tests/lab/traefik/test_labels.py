@@ -29,8 +29,8 @@ from tests.support.traefik import (
 from plait.docker.traefik import settings
 from plait.docker.traefik.routes import Dialect, Server, configuration, refusals
 from plait.lab.waiting import wait_until
-from plait.model.traefik import TraefikLabels, is_enabled
-from plait.net.namespaces import inside, output
+from plait.model.engines.traefik import TraefikLabels, is_enabled
+from plait.net.devices.namespaces import inside, output
 
 pytestmark = [pytest.mark.slow, needs_traefik, pytest.mark.parametrize("program", ALL_TRAEFIKS)]
 

@@ -27,7 +27,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
-from plait.net import links
+from plait.net.devices import links
 
 RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", LAST_RELEASE.name).split(",")
 pytestmark = pytest.mark.slow

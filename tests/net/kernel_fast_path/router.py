@@ -22,7 +22,7 @@ from tests.lab.fast_path.histories.busy import age_connections, assume_busy
 from plait.features.fastpath.kernel.programs import KernelPrograms
 from plait.features.fastpath.kernel.reviews import Reviews
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 ZONE, VNI = 7, 42
 SERVICE = {4: "10.0.9.9", 6: "fd00:9::9"}

@@ -17,7 +17,7 @@ from plait.features.fastpath.kernel.agent import KernelFastPath
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change
 from plait.model.view.view import View
-from plait.net.conntrack_entries import Tracker
+from plait.net.netfilter.conntrack_entries import Tracker
 
 
 class Host:

@@ -16,8 +16,8 @@ from plait.features.fastpath.kernel.connections import ADMISSION, LONGEST_NS, ST
 from plait.features.fastpath.kernel.programs import remove_all
 from plait.features.fastpath.kernel.reviews import Reviews
 from plait.lab.waiting import wait_until
-from plait.net import conntrack, conntrack_entries
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
+from plait.net.netfilter import conntrack, conntrack_entries
 from plait.wire.openflow.mods import FlushConnections
 
 ESTABLISHED_S = range(431_000, 432_001)

@@ -24,7 +24,7 @@ from plait.agent.part import MeshEntry
 from plait.features.fastpath.kernel import tunnels
 from plait.features.fastpath.kernel.tunnels import TunnelShortcut, remove_shortcut
 from plait.lab.waiting import wait_until
-from plait.net.namespaces import inside
+from plait.net.devices.namespaces import inside
 
 MESH, VXLAN = MeshEntry("wg", "10.9.0.1", IPv4Network("10.9.0.0/24")), ("vxlan", 4789)
 SERVER = {4: "10.0.5.2", 6: "fd00:5::2"}

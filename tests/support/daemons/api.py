@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait import own_modules
 from plait.lab.errors import LabError
 from plait.lab.waiting import wait_until
+from plait.runtime import own_modules
 
 _PATIENCE_S = 120
 

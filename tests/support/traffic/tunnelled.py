@@ -15,7 +15,7 @@ from functools import lru_cache
 from plait.features.on_demand.flows import HINT_HEADER
 from plait.lab.errors import LabError
 from plait.model.entities import Transport
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 from plait.wire import tunnel_probe
 
 _IPV4, _IPV6, _ARP, _TEB = 0x0800, 0x86DD, 0x0806, 0x6558

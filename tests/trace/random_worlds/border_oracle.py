@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from plait.model.entities import Port
-from plait.model.policy import Direction
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import Direction
 
 from .border_worlds import ANNOUNCED, NEXT_HOP, BorderWorld
 from .oracle import JOINED, OWN, Oracle, Place, Try, ip_address, ip_network

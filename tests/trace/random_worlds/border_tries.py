@@ -19,9 +19,9 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.intent.lookup.stored_view import TUNNEL_OFPORTS
 from plait.model.entities import Port
-from plait.model.routers import router_mac
+from plait.model.routing.routers import router_mac
 from plait.model.view.records import Attachment, Change
-from plait.net.vswitch.border import BORDER_OFPORT
+from plait.net.ovs.vswitch.border import BORDER_OFPORT
 
 from .border_oracle import BorderOracle, Entrance
 from .border_worlds import ANNOUNCED, QUIET, QUIET_MAC, RACK, RACK_MAC

@@ -13,11 +13,11 @@ from ipaddress import ip_network
 import msgspec
 from msgspec.structs import replace
 
-from plait.model.border import BorderReport, Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
 from plait.model.entities import Port, PortState, PortStatus
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.routers import Router
+from plait.model.routing.border import BorderReport, Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.routing.routers import Router
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.kinds import records_of_all

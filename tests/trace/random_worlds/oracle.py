@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from plait.model.entities import Port, Subnet
-from plait.model.policy import Action, Direction, Protocol, Rule
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import Action, Direction, Protocol, Rule
 
 if TYPE_CHECKING:
     from .worlds import World

@@ -11,7 +11,7 @@ from plait.flows.connection import ANSWER, FIRST, LATER, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 
 from .oracle import Oracle, Try
 from .worlds import BY_NUMBER, NUMBERS, OUTSIDE, World

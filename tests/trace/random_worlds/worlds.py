@@ -16,6 +16,7 @@ from tests.trace.scenes.scene import VTEPS
 
 from plait.intent.lookup.stored_view import Stored
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import (
     AddressPair,
     Endpoint,
@@ -27,9 +28,17 @@ from plait.model.entities import (
     Subnet,
     Transport,
 )
-from plait.model.grants import Confinement
-from plait.model.policy import PERSONAL, Action, AddressEntry, Direction, Group, Logged, Protocol, Rule
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.security.policy import (
+    PERSONAL,
+    Action,
+    AddressEntry,
+    Direction,
+    Group,
+    Logged,
+    Protocol,
+    Rule,
+)
 
 from .oracle import goes_round, overlaps
 

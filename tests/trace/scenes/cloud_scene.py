@@ -36,9 +36,15 @@ from plait.model.entities import (
     Subnet,
     Transport,
 )
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway, V6Egress
-from plait.model.policy import Action, Group, Protocol
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import (
+    FloatingAddress,
+    HostSnatAddresses,
+    Publication,
+    RouterGateway,
+    V6Egress,
+)
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Action, Group, Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.announced import endpoint_of
 from plait.model.view.numbering import renumber

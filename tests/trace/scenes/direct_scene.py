@@ -18,8 +18,8 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port
-from plait.model.routers import Router, RouterInterface
-from plait.model.segments import DirectLink, DirectRange
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.routing.routers import Router, RouterInterface
 
 PHYSICAL = "underlay"
 SUBNETS = {"red": 1, "blue": 1, "green": 2, "grey": 3}

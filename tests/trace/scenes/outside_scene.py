@@ -19,9 +19,15 @@ from plait.flows.packet import Packet
 from plait.flows.trace import End, Sent, Switch, Trace
 from plait.flows.tracker import Tracker
 from plait.model.entities import FixedAddress, LiveHost, Network, Subnet, Transport
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway, V6Egress
-from plait.model.policy import Protocol
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import (
+    FloatingAddress,
+    HostSnatAddresses,
+    Publication,
+    RouterGateway,
+    V6Egress,
+)
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.security.policy import Protocol
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Neighbour, Tunnels, Uplinks
 from plait.model.view.view import View

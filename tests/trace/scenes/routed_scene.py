@@ -10,7 +10,7 @@ routes of r1 10.9.0.0/16, fd00:9::/64 by m and n; 10.8.0.0/16, fd00:8::/64 by no
 
 from plait.compile import Compiler, compile_all
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
 from plait.model.view.records import Change, Tunnels
 from plait.model.view.view import View
 

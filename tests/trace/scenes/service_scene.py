@@ -11,7 +11,7 @@ import msgspec
 
 from plait.compile import Compiler
 from plait.model.entities import FixedAddress, LiveHost, Port, Subnet
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change

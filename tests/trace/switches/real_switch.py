@@ -15,9 +15,9 @@ from plait.flows.connection import FIRST, State, state_text
 from plait.flows.flow import Flow, Group, Meter
 from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent, SwitchStep, steps_of
 from plait.model.entities import Transport
-from plait.net.appctl import appctl
-from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.appctl import appctl
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch.types import USERSPACE
 from plait.reconcile.switch import Mod, PutFlow, PutGroup, PutMeter
 
 TRACKERS_MAX = 8

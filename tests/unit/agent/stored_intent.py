@@ -10,8 +10,8 @@ from plait.agent.feeds.intent import IntentFeed
 from plait.agent.state_cache import from_disk, to_disk
 from plait.model import codec
 from plait.model.entities import LiveHost, Network, Port, Subnet
-from plait.model.policy import AddressEntry, Direction, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.security.policy import AddressEntry, Direction, Group, Rule
 from plait.model.view.records import Change, ViewRecord
 from plait.reach.api import Interest
 from plait.reach.hosts import living_hosts

@@ -10,8 +10,8 @@ import pytest
 from plait.agent.engine import PORTION, Engine
 from plait.compile import compile_all
 from plait.model.entities import Endpoint, LiveHost, Network, Port, Transport
-from plait.model.policy import Direction, Group, Rule
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import Direction, Group, Rule
 from plait.model.view.records import Attachment, Change, Key, Tunnels
 from plait.reconcile.switch import PutMeter
 

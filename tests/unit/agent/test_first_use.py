@@ -11,14 +11,14 @@ import grimp
 import pytest
 from tests.support.unused import UNUSED, unused_among
 
-from plait import own_modules
 from plait.agent.first_use import OnFirstCall
 from plait.agent.part import Part
+from plait.runtime import own_modules
 
 DEFAULT_AGENT = """
 import asyncio, sys
 from plait.agent.agent import Agent, DiskView, Vtep
-from plait.cli.cluster.agent import _extensions, load
+from plait.cli.daemons.agent import _extensions, load
 from plait.store.memory import MemoryStore
 
 async def create():
@@ -32,7 +32,8 @@ print(*sys.modules)
 
 DAEMON = """
 import sys
-from plait import VERSION, own_modules
+from plait import VERSION
+from plait.runtime import own_modules
 sys.meta_path.insert(0, own_modules.UpgradeGuard(own_modules.run_again))
 import plait.first
 print("started", VERSION, flush=True)
@@ -53,15 +54,15 @@ def test_a_default_agent_imports_no_unused_feature(tmp_path: Path) -> None:
 def test_only_the_proxy_to_nova_imports_the_http_library_before_a_request() -> None:
     """This covers the commands, and the watcher of alerts, which runs on a cluster's first hosts."""
     graph = grimp.build_graph("plait", include_external_packages=True, cache_dir=None)
-    assert graph.find_modules_that_directly_import("httpx2") == {"plait.net.http_client"}
-    users = graph.find_modules_that_directly_import("plait.net.http_client")
+    assert graph.find_modules_that_directly_import("httpx2") == {"plait.net.http.http_client"}
+    users = graph.find_modules_that_directly_import("plait.net.http.http_client")
     assert users == {"plait.features.alerts.webhook", "plait.features.metadata.nova"}
     program = "import sys, plait.features.alerts.watcher, plait.features.alerts.commands; print(*sys.modules)"
     assert "httpx2" not in subprocess.check_output([sys.executable, "-c", program], text=True).split()
 
 
 def test_each_name_in_the_list_of_unused_modules_exists() -> None:
-    root = Path(own_modules.__file__).parent
+    root = Path(own_modules.__file__).parents[1]
     modules = "\n".join(".".join(file.relative_to(root).parts) for file in root.rglob("*.py"))
     for pattern in UNUSED:
         matched = {match[0] for match in re.finditer(rf"(?m)^({pattern})\b", modules)}
@@ -72,7 +73,7 @@ def test_each_name_in_the_list_of_unused_modules_exists() -> None:
 def install(root: Path, version: int) -> None:
     """Replace each file by a new one, as dpkg does."""
     (package := root / "plait").mkdir(exist_ok=True)
-    shutil.copy(own_modules.__file__, package)
+    shutil.copytree(Path(own_modules.__file__).parent, package / "runtime", dirs_exist_ok=True)
     for name in ("__init__", "first", "second"):
         (package / "new").write_text(f"VERSION = {version}\n")
         (package / "new").replace(package / f"{name}.py")

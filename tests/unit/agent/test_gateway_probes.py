@@ -5,8 +5,8 @@ from tests.unit.agent.punts.test_outside import Switch, answer, opened
 
 from plait.agent.health.gateways import ROUNDS, GatewayProbes
 from plait.model.entities import FixedAddress, LiveHost, Network
-from plait.model.external import RouterGateway
-from plait.model.routers import Router
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router
 from plait.model.view.records import Change
 from plait.wire.resolution import decode_question, decode_sender
 

@@ -22,8 +22,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.external.snat_addresses import claim_exit
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.host_uplink import Listener
-from plait.model.policy import Protocol
+from plait.model.routing.host_uplink import Listener
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Change
 from plait.net.firewall import listing
 from plait.net.host_uplink import link

@@ -14,11 +14,11 @@ from plait.agent.replica.replica import Replica
 from plait.agent.state_cache import from_disk, is_own, to_disk
 from plait.intent.errors import NotUp
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Network, Port, Subnet
-from plait.model.external import Publication
-from plait.model.host_uplink import PHYSICAL
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import PHYSICAL
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Attachment, Change, RouteClaim, RoutedSubnet
 from plait.model.view.routed_subnets import candidates
 from plait.net.host_uplink.link import TO_SWITCH

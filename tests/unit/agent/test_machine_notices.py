@@ -9,11 +9,11 @@ from tests.support.traffic import crafted
 from plait.agent.engine import Engine
 from plait.agent.machines.static_addresses import REPORTED_S, StaticAddresses
 from plait.agent.machines.strays import GRACE_S, StrayDevices
-from plait.model.addresses import HOST_MACS
 from plait.model.entities import AddressPair, FixedAddress, Network, Port
-from plait.model.libvirt import interface_id
+from plait.model.networks.addresses import HOST_MACS
+from plait.model.networks.libvirt import interface_id
 from plait.model.view.records import Arrival, Attachment, Change
-from plait.net.vswitch.types import Interface
+from plait.net.ovs.vswitch.types import Interface
 
 MAC, UUID = "52:54:00:00:00:01", "0a1b2c3d-4e5f-4000-8000-000000000000"
 OWN = FixedAddress("s4", "10.0.0.2"), FixedAddress("s6", "fd00::2")

@@ -6,10 +6,10 @@ import pytest
 
 from plait.agent.machines.matching import Match, match
 from plait.model.entities import Port
-from plait.model.libvirt import interface_id, is_tap_of_other
-from plait.net.vswitch.index import FOUND_PORT, SwitchIndex
-from plait.net.vswitch.stale_taps import plan_stale_taps
-from plait.net.vswitch.types import Interface
+from plait.model.networks.libvirt import interface_id, is_tap_of_other
+from plait.net.ovs.vswitch.index import FOUND_PORT, SwitchIndex
+from plait.net.ovs.vswitch.stale_taps import plan_stale_taps
+from plait.net.ovs.vswitch.types import Interface
 from plait.wire.ovsdb.replica import RowChange
 from plait.wire.ovsdb.values import Uuid
 

@@ -2,8 +2,8 @@
 
 from plait.agent.feeds.reach import ReachFeed
 from plait.model.entities import Network
-from plait.model.policy import Action, AddressEntry, Group, Rule
-from plait.model.routers import Router, StaticRoute
+from plait.model.routing.routers import Router, StaticRoute
+from plait.model.security.policy import Action, AddressEntry, Group, Rule
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.reach.watch import WatchReach
 from plait.store.memory import MemoryStore

@@ -15,8 +15,8 @@ from plait.agent.health.unattended import MAX_KEPT, UnattendedHosts
 from plait.agent.switch.access import SwitchLink
 from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import note_silence
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.entities import LiveHost
-from plait.model.reachability import PROBES_HOSTS
 from plait.model.view.view import View
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store import keys

@@ -18,9 +18,9 @@ from plait.cli.main import cli
 from plait.cli.session import Session
 from plait.intent import Intent, NotFound
 from plait.intent.paging import IndexWalk
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.membership import Admission
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

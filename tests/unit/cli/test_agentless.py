@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from plait import agentless
 from plait.cli.main import run
 from plait.controller.scripts import CERTIFICATE, ON_HOST
+from plait.runtime import agentless
 
 
 @pytest.fixture(autouse=True)

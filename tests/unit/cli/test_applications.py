@@ -10,11 +10,11 @@ import pytest
 from tests.releases.running import restore_store
 
 from plait.intent import Intent
-from plait.model.applications import Application, ApplicationService, running_ports
 from plait.model.codec import encode
-from plait.model.containers import ContainerIndex, listed_name
+from plait.model.compose.applications import Application, ApplicationService, running_ports
+from plait.model.engines.containers import ContainerIndex, listed_name
 from plait.model.entities import ContainerReport, Health, Port
-from plait.model.fault_kinds import SERVICE_RESTARTS
+from plait.model.health.fault_kinds import SERVICE_RESTARTS
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore

@@ -10,12 +10,12 @@ from plait.features.border import faults
 from plait.features.border.faults import wrong_as
 from plait.features.border.model import BgpNeighbour
 from plait.intent import Intent
-from plait.model.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import decode, encode
 from plait.model.entities import Health, LiveHost, Network, PortState, PortStatus
-from plait.model.faults import FaultKind
-from plait.model.host_uplink import is_closed
-from plait.model.policy import Protocol
+from plait.model.health.faults import FaultKind
+from plait.model.routing.border import BorderReport, ForeignMac, ForeignPrefix
+from plait.model.routing.host_uplink import is_closed
+from plait.model.security.policy import Protocol
 from plait.reach.evpn.routes import Segment
 from plait.store import keys
 from plait.store.api import Put

@@ -16,9 +16,9 @@ from plait.diagnose.bundle import archive
 from plait.diagnose.bundle.redaction import Redactor
 from plait.features.alerts.records import JOURNAL
 from plait.features.metadata.records import METADATA
+from plait.model.cluster.membership import Admission, StoredJoinToken
 from plait.model.codec import encode
 from plait.model.entities import Health
-from plait.model.membership import Admission, StoredJoinToken
 from plait.reach.gossip.key_ring import KeyRing
 from plait.store import keys
 from plait.store.api import Put

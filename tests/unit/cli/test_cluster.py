@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from plait.cluster import files
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Put
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.cli.cluster import cni
+from plait.cli.engines import cni
 from plait.frontends.cni.request import read, spec_of
 
 from .conftest import Cli

@@ -13,7 +13,7 @@ from plait.cli.main import run
 from plait.cli.output import table
 from plait.model.codec import encode
 from plait.model.entities import Contact, FixedAddress, Health, Host, LiveHost, PortState, PortStatus
-from plait.model.external import HostSnatAddresses
+from plait.model.routing.external import HostSnatAddresses
 from plait.operations.diagnose import status
 from plait.store import keys
 from plait.store.api import Delete, Put

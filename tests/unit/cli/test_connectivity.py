@@ -11,8 +11,11 @@ from plait.diagnose.connectivity.conduct import ConnectivityRun
 from plait.diagnose.connectivity.findings import findings
 from plait.intent import Intent, audit, connectivity
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
+from plait.model.cluster.pool import AgentlessHost
 from plait.model.codec import decode, encode
-from plait.model.connectivity import (
+from plait.model.entities import Health, Host, LiveHost, TransportChoice
+from plait.model.health.connectivity import (
     MAX_HOSTS,
     Check,
     Outcome,
@@ -22,9 +25,6 @@ from plait.model.connectivity import (
     Stage,
     project_of,
 )
-from plait.model.entities import Health, Host, LiveHost, TransportChoice
-from plait.model.grants import Confinement
-from plait.model.pool import AgentlessHost
 from plait.store import keys
 from plait.store.api import Delete, LeaseLost, Put
 from plait.store.lease import LeaseKeeper

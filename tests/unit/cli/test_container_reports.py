@@ -8,10 +8,8 @@ from msgspec.structs import replace
 from plait.diagnose import status
 from plait.diagnose.problems import store_problem
 from plait.intent import Intent
-from plait.model import fault_kinds
-from plait.model.applications import DataCopy
-from plait.model.causes import causes_of
 from plait.model.codec import encode
+from plait.model.compose.applications import DataCopy
 from plait.model.entities import (
     NO_INTERFACE,
     ContainerReport,
@@ -24,6 +22,8 @@ from plait.model.entities import (
     RunState,
     ServiceReport,
 )
+from plait.model.health import fault_kinds
+from plait.model.health.causes import causes_of
 from plait.model.services import Declaration, Service
 from plait.store import keys
 from plait.store.api import Delete, Put

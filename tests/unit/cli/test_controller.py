@@ -7,14 +7,14 @@ import pytest
 from tests.unit.cli.conftest import Cli
 
 from plait.intent import Intent
-from plait.model import fault_kinds
+from plait.model.cluster.pool import WITHOUT_WATCH, Controller, PoolMember
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
-from plait.model.pool import WITHOUT_WATCH, Controller, PoolMember
+from plait.model.health import fault_kinds
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 ADD = ("host", "add", "h4", "--underlay-address", "192.0.2.4", "--authority", "pool")
 

@@ -11,13 +11,13 @@ from plait.diagnose import status
 from plait.intent import Intent
 from plait.intent.cluster.applications import Applications
 from plait.intent.lookup import names
-from plait.model import fault_kinds
-from plait.model.accepted_problems import object_of
-from plait.model.applications import DataCopy, DataMount
 from plait.model.codec import encode
-from plait.model.container_records import ContainerRecord, PortRange
-from plait.model.docker import DockerNetwork, NetworkDefinition
+from plait.model.compose.applications import DataCopy, DataMount
+from plait.model.engines.container_records import ContainerRecord, PortRange
+from plait.model.engines.docker import DockerNetwork, NetworkDefinition
 from plait.model.entities import ContainerReport, Health, RunState, ServiceReport
+from plait.model.health import fault_kinds
+from plait.model.health.accepted_problems import object_of
 from plait.operations.operation import Context
 from plait.operations.project import applications
 from plait.store import keys

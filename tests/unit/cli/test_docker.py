@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from plait.model.host_address import RESOLVERS
+from plait.model.networks.host_address import RESOLVERS
 from plait.net.host_uplink import docker_dns
 
 
@@ -57,7 +57,7 @@ def test_docker_setup_leaves_an_unreadable_file_as_it_is(plait, tmp_path: Path, 
     ],
 )
 def test_undo_restores_the_file_exactly(plait, tmp_path: Path, monkeypatch, content: str | None) -> None:
-    monkeypatch.setattr("plait.net.host_dns.of_containers", lambda: ("192.0.2.53",))
+    monkeypatch.setattr("plait.net.ip.host_dns.of_containers", lambda: ("192.0.2.53",))
     file = tmp_path / "docker" / "daemon.json"
     file.parent.mkdir()
     if content is not None:
@@ -113,7 +113,7 @@ def test_setup_keeps_the_first_server_first_and_the_second_within_reach(
     plait, tmp_path: Path, monkeypatch, is_chosen: bool
 ) -> None:
     first, second = servers = "192.0.2.1", "192.0.2.2"
-    monkeypatch.setattr("plait.net.host_dns.of_containers", lambda: servers)
+    monkeypatch.setattr("plait.net.ip.host_dns.of_containers", lambda: servers)
     file = tmp_path / "daemon.json"
     file.write_text(json.dumps({"dns": servers if is_chosen else []}))
     for _ in range(3):

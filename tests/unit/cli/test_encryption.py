@@ -6,10 +6,10 @@ from msgspec.structs import replace
 from tests.unit.cli.conftest import Cli
 from tests.unit.features.encryption.test_peers import host, key
 
+from plait.model.cluster.membership import ClusterSettings
 from plait.model.codec import decode, encode
 from plait.model.entities import Contact, Health, LiveHost
-from plait.model.membership import ClusterSettings
-from plait.model.mesh import KEY_COMPONENT, MIGRATION_COMPONENT
+from plait.model.underlay.mesh import KEY_COMPONENT, MIGRATION_COMPONENT
 from plait.store import keys
 from plait.store.api import Put
 

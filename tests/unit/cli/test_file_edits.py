@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from plait.manifest.plan import rule_sources
 from plait.model.codec import decode, encode
-from plait.model.policy import Rule
+from plait.model.security.policy import Rule
 from plait.store.api import Put
 from plait.store.kinds import object_at
 

@@ -12,8 +12,8 @@ from plait.cluster import options, starting
 from plait.cluster.files import Files
 from plait.cluster.options import MeshOptions
 from plait.cluster.steps import carry_out
-from plait.model.host_uplink import RESERVED_V4
-from plait.model.mesh import NEW_NETWORK, NEW_PORT
+from plait.model.routing.host_uplink import RESERVED_V4
+from plait.model.underlay.mesh import NEW_NETWORK, NEW_PORT
 
 
 @pytest.fixture

@@ -18,10 +18,10 @@ from plait.features.suggest.records import MAX_OF_SENDER, RECENT_S, REPORT, Drop
 from plait.features.suggest.rules import Suggestion
 from plait.features.suggest.states import CONNECTION_DROPPED
 from plait.intent import Intent
-from plait.model.accepted_problems import object_of
-from plait.model.applications import Mode
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.compose.applications import Mode
+from plait.model.health.accepted_problems import object_of
 from plait.store import keys
 from plait.store.api import Put
 

@@ -14,7 +14,7 @@ from plait.intent import NotFound
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.observation import MAX_OBSERVATIONS, MAX_OF_PROJECT, Observation
+from plait.model.health.observation import MAX_OBSERVATIONS, MAX_OF_PROJECT, Observation
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 import yaml
 
-from plait.cli.cluster.config import SettingRow
+from plait.cli.daemons.config import SettingRow
 from plait.cli.output import FORMS, cell, table
 from plait.manifest.text.yaml_text import to_yaml
 from plait.model.codec import encode

@@ -9,12 +9,12 @@ from zipfile import ZipFile
 import pytest
 from tests.support.listed_containers import CONTROLS, container, silent, stored, with_agent
 
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.container_records import PortRange, joined_ranges
+from plait.model.engines.container_records import PortRange, joined_ranges
 from plait.model.entities import Port
-from plait.model.external import Publication
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.operations.lists import OwnFilter
 from plait.operations.operation import UsageError
 from plait.operations.project import container_filters

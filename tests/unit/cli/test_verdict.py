@@ -14,7 +14,6 @@ from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import text
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born
-from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import (
     FixedAddress,
@@ -25,7 +24,8 @@ from plait.model.entities import (
     Problem,
     ProblemReport,
 )
-from plait.model.external import HostSnatAddresses
+from plait.model.health import fault_kinds
+from plait.model.routing.external import HostSnatAddresses
 from plait.model.services import BackendHealth
 from plait.store import keys
 from plait.store.api import Delete, Put, Write

@@ -8,9 +8,9 @@ from tests.earlier import unpack
 from tests.releases.replay import LAST_RELEASE
 
 from plait.agent.driver import ABILITIES
+from plait.model.cluster.pool import AgentlessHost, Controller
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
-from plait.model.pool import AgentlessHost, Controller
 from plait.store import keys
 from plait.store.api import Delete, Put
 

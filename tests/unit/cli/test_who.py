@@ -9,7 +9,7 @@ from tests.support.tiers import sized
 
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.why import Question, why, why_from_outside
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.store.open import open_store
 
 from .living import port_of, say_up

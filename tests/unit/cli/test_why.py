@@ -11,7 +11,7 @@ import pytest
 from plait.diagnose.why import Question, why
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost, Port, PortState, PortStatus
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.view.announced import endpoint_of
 from plait.store import keys, kinds
 from plait.store.api import Delete, Put, Reader, Snapshot, Store

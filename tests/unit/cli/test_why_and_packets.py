@@ -8,8 +8,8 @@ import pytest
 from plait.agent.faults import Faults
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
-from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
-from plait.model.faults import Fault
+from plait.model.health.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.health.faults import Fault
 from plait.store import keys
 from plait.store.api import Put
 

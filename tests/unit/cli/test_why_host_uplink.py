@@ -10,12 +10,12 @@ from plait.agent.faults import Faults
 from plait.agent.host_uplink import ports
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
-from plait.model.external import HostSnatAddresses
-from plait.model.fault_kinds import FIREWALL_DROPS_EGRESS, PORT_BLOCKED
-from plait.model.faults import Fault
-from plait.model.host_uplink import ABILITY, Listener
+from plait.model.health.fault_kinds import FIREWALL_DROPS_EGRESS, PORT_BLOCKED
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
-from plait.model.policy import Protocol
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.routing.host_uplink import ABILITY, Listener
+from plait.model.security.policy import Protocol
 from plait.net.firewall import closures
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.store import keys

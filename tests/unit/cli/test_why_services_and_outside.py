@@ -9,8 +9,8 @@ from plait.diagnose.question import AgentKnowledge
 from plait.diagnose.why import Question, WhyVerdict, why
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
-from plait.model.external import HostSnatAddresses
-from plait.model.policy import Protocol
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.security.policy import Protocol
 from plait.model.services import BackendHealth
 from plait.model.view.records import PeerStates
 from plait.store import keys

@@ -6,9 +6,9 @@ from plait.cluster.admission import admission
 from plait.cluster.admission.credentials import Credential, NotPermitted
 from plait.cluster.admission.join_protocol import AskToJoin, AskToRenew
 from plait.cluster.pki import certificates
+from plait.model.cluster.membership import Admission, host_of_user
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.membership import Admission, host_of_user
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.open import open_store

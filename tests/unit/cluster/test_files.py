@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from plait import input_file
 from plait.agent.options import config
 from plait.cluster import options
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, Paths, write
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki.certificates import Identity
+from plait.runtime import input_file
 
 OLD, NEW = Identity(b"old certificate", b"old key"), Identity(b"new certificate", b"new key")
 

@@ -7,9 +7,9 @@ from tests.unit.cluster.recovery.test_trust import CONFINED
 from plait.docker.compose import grants
 from plait.docker.compose.client import Config, Service
 from plait.intent import Intent, NotFound
-from plait.model.applications import Application, ApplicationService, DataCopy
 from plait.model.checks import Invalid
-from plait.model.grants import Grant, NetworkGrant
+from plait.model.cluster.grants import Grant, NetworkGrant
+from plait.model.compose.applications import Application, ApplicationService, DataCopy
 from plait.operations.cluster.grants import read_grants
 from plait.operations.operation import UsageError
 from plait.store.memory import MemoryStore
@@ -73,5 +73,5 @@ async def test_a_wrong_option_is_refused_with_its_value(option, value):
 def test_a_granted_alias_is_compared_with_no_pattern(monkeypatch):
     granted = NetworkGrant(names=("db[12]", *(f"site{number}.example.com" for number in range(200))))
     assert list(filter(granted.has_name, ["db1", "db[12]", "site200.example.com"])) == ["db1"]
-    monkeypatch.delattr("plait.model.grants.fnmatchcase")
+    monkeypatch.delattr("plait.model.cluster.grants.fnmatchcase")
     assert all(map(granted.has_name, granted.names[1:]))

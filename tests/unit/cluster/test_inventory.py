@@ -21,8 +21,8 @@ from plait.diagnose.problems import reported_problems
 from plait.doctor.member import EarlyRenewals
 from plait.intent.cluster.host_states import read_pool
 from plait.intent.cluster.hosts import add_host
-from plait.model import fault_kinds
-from plait.model.pool import AgentlessHost
+from plait.model.cluster.pool import AgentlessHost
+from plait.model.health import fault_kinds
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

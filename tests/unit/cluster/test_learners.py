@@ -3,7 +3,7 @@
 import pytest
 
 from plait.cluster.etcd import learners
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
 from plait.store.etcd.admin import Member
 
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from plait.cluster.admission import pins
 from plait.features.encryption.identities import Identities
 from plait.intent.cluster.mesh import join_mesh
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost
+from plait.model.underlay.mesh import MeshHost
 from plait.reach.hosts import HostDown, HostUp
 from plait.reach.refusals import Refusals
 from plait.reach.screening import HostScreen

@@ -14,8 +14,8 @@ from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.controller.membership import ClaimedHosts, Membership
 from plait.intent.cluster.hosts import add_host
-from plait.model.pool import AgentlessHost, Controller
-from plait.net.stream import TlsFiles, dial
+from plait.model.cluster.pool import AgentlessHost, Controller
+from plait.net.transport.stream import TlsFiles, dial
 from plait.store.memory import MemoryStore
 
 HERE = "127.0.0.1"

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from plait.controller.assignment import assign_hosts
-from plait.model.pool import Controller
+from plait.model.cluster.pool import Controller
 
 HOSTS = tuple(f"h{number:02}" for number in range(20))
 NAMES = ("c1", "c2", "c3", "c4")

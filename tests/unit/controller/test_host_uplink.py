@@ -20,9 +20,10 @@ from plait.agent.host_uplink.orders import Order, Report
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
 from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, end_host_uplink, relays_machine
 from plait.controller.listener import HostConnections
-from plait.model import fault_kinds, formats
-from plait.model.host_uplink import Listener
-from plait.model.policy import Protocol
+from plait.model import formats
+from plait.model.health import fault_kinds
+from plait.model.routing.host_uplink import Listener
+from plait.model.security.policy import Protocol
 from plait.model.view.records import RoutedSubnet
 from plait.net.firewall import listing
 from plait.net.host_uplink import firewalls

@@ -19,7 +19,7 @@ from plait.controller.enrolment import enrol
 from plait.controller.options import ControllerOptions
 from plait.diagnose.problems import reported_problems
 from plait.intent.cluster.hosts import add_host
-from plait.model.pool import AgentlessHost
+from plait.model.cluster.pool import AgentlessHost
 from plait.store.memory import MemoryStore
 
 pytestmark = [

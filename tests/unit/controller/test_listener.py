@@ -11,7 +11,7 @@ from tests.unit.controller.conftest import Member, Scene, until
 from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.intent import Intent
-from plait.net.stream import TlsFiles, Unreachable, dial
+from plait.net.transport.stream import TlsFiles, Unreachable, dial
 
 
 async def hung_up(reader: asyncio.StreamReader) -> None:

@@ -16,9 +16,9 @@ from plait.controller.certificates import PoolCA
 from plait.controller.targets import Roster, Rosters
 from plait.intent.cluster.controllers import admit_running, end_obsolete, retire
 from plait.intent.cluster.host_states import read_pool
+from plait.model.cluster.pool import PoolMember
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.pool import PoolMember
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreUnavailable
 from plait.store.follow import follow

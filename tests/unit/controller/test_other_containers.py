@@ -8,16 +8,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from plait import agentless
 from plait.cli.main import run
 from plait.cluster import docker, services
 from plait.controller.docker import other_containers
 from plait.controller.docker.other_containers import DnsTranslation, chains
 from plait.doctor.checks.programs import docker_dns
 from plait.doctor.facts import Finding
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import dockerd, host_dns, nftables, programs
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.net.docker import dockerd
 from plait.net.host_uplink.docker_dns import record_file
+from plait.net.ip import host_dns
+from plait.net.netfilter import nftables
+from plait.net.processes import programs
+from plait.runtime import agentless
 
 
 @pytest.fixture

@@ -16,11 +16,11 @@ from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import Channel
 from plait.controller.docker.relay import PATIENCE_S, HostSide, Relay
 from plait.docker.driver.protocol import MARK, PROMISE
+from plait.net.devices.links import LinkUnusable
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
-from plait.net.http_server import HttpResponse
-from plait.net.links import LinkUnusable
-from plait.net.unix_http import HttpError, serving
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import HttpError, serving
 
 IMAGE = "/images/sha256%3A" + "a" * 64
 LOST = b"""{"Id": "lost", "Name": "/web", "State": {"Status": "exited", "Running": false}, "Config": {},

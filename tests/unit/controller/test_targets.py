@@ -11,7 +11,7 @@ from tests.histories.test_stores import rush
 from plait.controller.switch_targets import SwitchTargets
 from plait.controller.targets import Roster, Rosters, TargetRow, change_of, rosters
 from plait.intent.cluster.host_states import Pool
-from plait.model.pool import Controller, PoolMember
+from plait.model.cluster.pool import Controller, PoolMember
 from plait.wire.ovsdb.values import Uuid
 
 

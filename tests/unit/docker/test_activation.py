@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from plait.net.docker.activation import EngineSocket
-from plait.net.http_server import HttpResponse
-from plait.net.unix_http import serving, whole
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import serving, whole
 
 
 @contextmanager

@@ -15,14 +15,14 @@ from tests.unit.controller.test_relay import LOST
 
 import plait
 from plait.controller.docker.relay import HostSide
-from plait.model.docker import NetworkDefinition
-from plait.net import programs
+from plait.model.engines.docker import NetworkDefinition
 from plait.net.docker import api_version
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.selection import users_engine
-from plait.net.http_server import HttpResponse
-from plait.net.unix_http import HttpError, serving
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import HttpError, serving
+from plait.net.processes import programs
 
 SOCKET = Path("docker.sock")
 
@@ -90,7 +90,7 @@ async def test_the_relay_adds_the_version_for_a_controller(dockerd):
 
 
 def test_no_other_module_sends_requests_to_docker():
-    sending = re.compile(r"from plait\.net\.unix_http import .*\blisten\b|unix_http\.listen\(")
+    sending = re.compile(r"from plait\.net\.http\.unix_http import .*\blisten\b|unix_http\.listen\(")
     senders = {
         file.stem for file in Path(plait.__file__).parent.rglob("*.py") if sending.search(file.read_text())
     }

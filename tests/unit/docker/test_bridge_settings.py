@@ -7,10 +7,10 @@ import pytest
 from tests.unit.docker.server import Server, on_server
 
 from plait.docker.containers.bridge_settings import notices
-from plait.model.docker import DockerNetwork, NetworkDefinition
+from plait.model.engines.docker import DockerNetwork, NetworkDefinition
+from plait.net.docker.dockerd import Dockerd
 from plait.net.docker.networks import ListedNetwork
 from plait.net.docker.settings import DaemonSettings, settings_of
-from plait.net.dockerd import Dockerd
 
 DOCKERS = "com.docker.network."
 BRIDGE = f"{DOCKERS}bridge."

@@ -13,7 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store.memory import MemoryStore
 
 ID = "c" * 64

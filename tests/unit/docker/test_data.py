@@ -14,14 +14,14 @@ from plait.diagnose.status import overview
 from plait.docker.containers.mount_watch import BindMount, MountWatch
 from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
-from plait.model.applications import DataContents, DataMount, WatchedFiles
 from plait.model.codec import encode
+from plait.model.compose.applications import DataContents, DataMount, WatchedFiles
+from plait.model.compose.volume_files import MountInFiles, VolumeFacts
+from plait.model.compose.volumes import separate_copies
+from plait.model.compose.watched_files import Disk, unchanged_digests
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
-from plait.model.volume_files import MountInFiles, VolumeFacts
-from plait.model.volumes import separate_copies
-from plait.model.watched_files import Disk, unchanged_digests
 from plait.store import keys
 from plait.store.api import Put
 

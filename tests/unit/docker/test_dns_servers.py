@@ -12,10 +12,10 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.docker.containers.dns_servers import DnsServers, forwards_inside
 from plait.docker.driver.networks import DockerNetworks
-from plait.model.container_dns import Upstream
+from plait.model.engines.container_dns import Upstream
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.view.records import Change
-from plait.net import dockerd
+from plait.net.docker import dockerd
 from plait.net.docker.containers import Container
 from plait.net.host_uplink.docker_dns import upstream_of
 from plait.store.memory import MemoryStore

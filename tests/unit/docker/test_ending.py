@@ -18,7 +18,7 @@ from plait.docker.containers.ending import is_cancelled, parts_of
 from plait.docker.containers.schedules import remove_jobs
 from plait.frontends.engines import options
 from plait.intent.cluster.applications import with_end
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
 from plait.store.etcd.quiet_grpc import grpc
 
 IDS = ("shop-web-1", "shop-proxy-1", "shop-panel-1")

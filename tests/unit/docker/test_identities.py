@@ -11,9 +11,9 @@ from tests.unit.frontends.test_identity import API, BUILT, NOTICE, REFUSE, TRUST
 
 from plait.docker.swarm.catalog import SERVICE_ID, Catalog, SwarmService
 from plait.frontends.engines.labels import ContainerSettings, ImageLabel
-from plait.model.docker import IMAGE_NOTES
+from plait.model.engines.docker import IMAGE_NOTES
 from plait.model.entities import Port
-from plait.model.policy import CLOSED
+from plait.model.security.policy import CLOSED
 from plait.model.view.records import Change, SparedPorts
 from plait.store import keys
 from plait.store.api import Put

@@ -17,12 +17,12 @@ from plait.fields.containers import variants
 from plait.frontends.engines import labels
 from plait.frontends.engines.labels import ContainerSettings, ImageLabel
 from plait.intent.cluster.containers import read_containers
-from plait.model.container_records import RUNNING, ContainerRecord
+from plait.model.engines.container_records import RUNNING, ContainerRecord
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.policy import CLOSED
+from plait.model.security.policy import CLOSED
 from plait.model.view.records import Change, SparedPorts
 from plait.net.docker.objects import Image
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store.identity import FollowedStore
 from plait.store.memory import MemoryStore
 

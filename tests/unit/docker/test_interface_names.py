@@ -7,7 +7,7 @@ import pytest
 from tests.histories import dockerd
 from tests.unit.docker.server import on_server
 
-from plait.model.docker import INTERFACE_NAME
+from plait.model.engines.docker import INTERFACE_NAME
 
 
 @pytest.mark.parametrize(("name", "prefix"), [("eth7", "eth"), ("wan0", "wan"), ("", "eth")])

@@ -14,7 +14,7 @@ from plait.intent import Intent, IntentError, InUse, PortSpec, Stale, audit
 from plait.intent.ports.deletion import delete_ports
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 

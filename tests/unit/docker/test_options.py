@@ -8,7 +8,7 @@ from plait.frontends.engines import labels, options
 from plait.intent.external.publishing import PortNumber
 from plait.model.checks import Invalid
 from plait.model.entities import Transport
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 
 BRIDGE = "com.docker.network.bridge."

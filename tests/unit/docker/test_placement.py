@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from tests.histories.test_containers import Link
 from tests.unit.docker.server import Server, on_server
 
-from plait.model.applications import ApplicationService, DataCopy, Mode
-from plait.model.docker import OVERRIDE_FILE
+from plait.model.compose.applications import ApplicationService, DataCopy, Mode
+from plait.model.engines.docker import OVERRIDE_FILE
 from plait.model.entities import Host
 from plait.store import keys
 from plait.store.reads import read_below

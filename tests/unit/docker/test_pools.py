@@ -8,7 +8,7 @@ from plait.docker.driver import networks
 from plait.frontends.engines.provisioning import choose_prefix
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.net.links import Reached
+from plait.net.devices.links import Reached
 
 
 def test_the_id_is_the_prefix_counted_among_equal_ones() -> None:

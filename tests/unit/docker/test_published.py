@@ -12,9 +12,9 @@ from plait.docker.driver.bindings import bindings_of, candidates
 from plait.docker.driver.protocol import PUBLISHED, PortBinding
 from plait.intent import Taken, egress
 from plait.intent.external.publishing import PortNumber
-from plait.model.docker import DockerNetwork
-from plait.model.external import Publication
-from plait.model.host_uplink import version_of
+from plait.model.engines.docker import DockerNetwork
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import version_of
 from plait.net.docker import default_routes
 from plait.net.docker.containers import Container
 

@@ -13,10 +13,10 @@ from tests.unit.docker.server import Server, on_server
 from tests.unit.docker.test_traefik_settings import ENDPOINT, traefik_process
 
 from plait.docker.traefik import provider, settings
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
+from plait.model.engines.traefik import TraefikLabels, TraefikOffer, TraefikReport
 from plait.model.entities import Endpoint, Network, Port
-from plait.model.grants import Confinement
-from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport
 from plait.model.view.records import Attachment, Change
 from plait.net.docker.engine import DockerEngine
 from plait.store import keys

@@ -14,8 +14,8 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, NetworkFacts, plan
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.checks import Invalid
+from plait.model.engines.traefik import TraefikLabels
 from plait.model.services import Readiness
-from plait.model.traefik import TraefikLabels
 from plait.store import keys
 
 

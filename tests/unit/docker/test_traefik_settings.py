@@ -9,7 +9,7 @@ import pytest
 from plait.docker.traefik import settings
 from plait.docker.traefik.constraints import Constraints
 from plait.model.checks import Invalid
-from plait.model.traefik import version_in
+from plait.model.engines.traefik import version_in
 
 ENDPOINT = "--providers.http.endpoint=http://127.0.0.1:8099"
 YAML = "providers:\n  http: {endpoint: a}\n  Docker:\n    constraints: Label(`file`,`a`)"

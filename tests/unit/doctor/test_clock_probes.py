@@ -11,9 +11,9 @@ from plait.agent.switch.access import SwitchLink
 from plait.diagnose.status import overview
 from plait.doctor.clock_probes import ClockProbes
 from plait.flows.punt import Punt
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost, Transport
-from plait.model.reachability import PROBES_HOSTS
 from plait.model.view.records import Change, Tunnels
 from plait.store import keys
 from plait.store.api import Put

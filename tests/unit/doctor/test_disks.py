@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.cli.cluster.agent import load
+from plait.cli.daemons.agent import load
 from plait.doctor.checks.disks import shortages
 from plait.doctor.examination import findings_of
 from plait.doctor.facts import Facts

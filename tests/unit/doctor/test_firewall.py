@@ -8,7 +8,7 @@ from tests.unit.net.test_firewall import DROP, iptables
 from plait.agent.options.config import Config
 from plait.cluster.files import Files
 from plait.doctor import firewall
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 from plait.net.firewall import listing
 from plait.net.firewall.openings import Opening
 

@@ -9,7 +9,7 @@ import pytest
 from plait.doctor import self_checks
 from plait.doctor.checks import former_backend
 from plait.doctor.facts import Facts, Finding
-from plait.net.vswitch.index import OWNED, SwitchIndex
+from plait.net.ovs.vswitch.index import OWNED, SwitchIndex
 from plait.wire.ovsdb.replica import RowChange
 from plait.wire.ovsdb.values import Uuid
 

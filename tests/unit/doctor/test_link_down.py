@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 from plait.doctor.checks import devices
 from plait.doctor.facts import Finding
-from plait.net import links
-from plait.net.links import LinkState
+from plait.net.devices import links
+from plait.net.devices.links import LinkState
 
 
 async def test_only_a_port_s_link_into_a_namespace_is_reported_when_it_is_down(tmp_path, monkeypatch):

@@ -10,8 +10,8 @@ from plait.diagnose.status import overview
 from plait.doctor.checks.cluster import records
 from plait.doctor.facts import Finding
 from plait.intent import Full, Intent, PortSpec
+from plait.runtime.tasks import closed_after
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 
 async def findings(intent: Intent, url: str) -> list[Finding]:

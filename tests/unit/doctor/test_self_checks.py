@@ -5,7 +5,7 @@ import asyncio
 from plait.agent.engine import Engine
 from plait.agent.options.option import ConfigError
 from plait.doctor import self_checks
-from plait.model.fault_kinds import LAST_VALID_OPTIONS
+from plait.model.health.fault_kinds import LAST_VALID_OPTIONS
 
 
 async def test_only_a_finding_that_is_repeated_is_reported_and_no_failure_ends_the_agent(monkeypatch) -> None:

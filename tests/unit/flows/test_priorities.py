@@ -27,7 +27,7 @@ from plait.flows.tables.ingress_rules import IngressRulesTable
 from plait.flows.tables.snat import ExitNewTable, ExitTable, OutsideTable
 from plait.flows.trace import Switch
 from plait.flows.tracker import Tracker
-from plait.model.policy import MAX_PRIORITY, Action, Direction, Rule
+from plait.model.security.policy import MAX_PRIORITY, Action, Direction, Rule
 from plait.plugin import MAX_RULES
 
 SOURCE = Path(plait.__file__).parent

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from plait.frontends.engines.bolt import CorruptDatabase, _fnv, keys, read
+from plait.frontends.podman.bolt import CorruptDatabase, _fnv, keys, read
 
 EMPTY_PAGE = 2
 

@@ -16,9 +16,9 @@ from plait.frontends.cni.calls import added
 from plait.frontends.cni.request import VERSIONS, CniError, CniRequest, read, spec_of
 from plait.frontends.endpoint_config import Dns, InterfaceConfig
 from plait.model.entities import Port
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 from plait.model.view.records import LAST_OFPORT
-from plait.net.links import End, Route
+from plait.net.devices.links import End, Route
 
 MAC = "02:00:00:00:00:05"
 MAPPING = {"hostPort": 8080, "containerPort": 80}

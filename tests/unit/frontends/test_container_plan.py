@@ -17,7 +17,7 @@ from plait.frontends.engines.containers import (
     read_member,
 )
 from plait.frontends.engines.labels import SWARM_SERVICE
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 
 FACTS = NetworkFacts(
     "default", [Group(id="g1", name="jail"), Group(id="g2", name="apis", containers=("shop/api",))], ["taken"]

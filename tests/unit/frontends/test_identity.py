@@ -13,9 +13,9 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import ContainerEndpoint, identified_member, without_image_labels
 from plait.frontends.engines.identity import Shown, identify, notices, refusal
 from plait.frontends.engines.labels import ContainerSettings
-from plait.frontends.engines.podman import PodmanLabels, image_labels
-from plait.model import traefik
+from plait.frontends.podman.container_config import PodmanLabels, image_labels
 from plait.model.checks import Invalid
+from plait.model.engines import traefik
 from plait.store.memory import MemoryStore
 
 NOTICE, TRUST, REFUSE = ImageLabels

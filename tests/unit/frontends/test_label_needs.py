@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from tests.histories.test_containers import Disk, cluster
 from tests.histories.test_stores import rush
 
-from plait.frontends.engines import label_needs, labels, podman
+from plait.frontends.engines import label_needs, labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
+from plait.frontends.podman import container_config as podman
 from plait.intent import PortSpec
 
 pytestmark = pytest.mark.ci

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from tests.histories.test_containers import cluster, in_cluster
 from tests.podman_database import write_database
 
-from plait.frontends.engines import podman
 from plait.frontends.engines.containers import read_member
 from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.podman import container_config as podman
 
 pytestmark = pytest.mark.ci
 

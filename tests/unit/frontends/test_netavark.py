@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from plait.frontends.attachment_spec import Veth
-from plait.frontends.netavark import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
+from plait.frontends.podman.netavark import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 
 NETWORK = {"name": "web", "id": "7acc", "driver": "plait", "options": None, "routes": None}
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.frontends.engines.own_servers import DnsPlan, plan_dns
+from plait.frontends.podman.own_servers import DnsPlan, plan_dns
 from plait.model.entities import OtherNames
 
 OURS = ("10.5.0.1",)

@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 from tests.podman_database import write_database
 
-from plait.frontends.engines.podman import configured_servers, guests_of, storage_folders, stored_container
+from plait.frontends.podman.container_config import (
+    configured_servers,
+    guests_of,
+    storage_folders,
+    stored_container,
+)
 
 
 def labels_of(storage: Path, id: str) -> dict[str, str] | None:

@@ -10,8 +10,8 @@ from tests.unit.frontends.sites import site_of
 
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
-from plait.frontends.engines.podman_networks import forget
-from plait.frontends.netavark import Netavark
+from plait.frontends.podman.netavark import Netavark
+from plait.frontends.podman.networks import forget
 from plait.intent import InUse, PortSpec, audit, egress
 from plait.intent.lookup.listing import routers_on
 from plait.store.api import StoreUnavailable

@@ -7,10 +7,10 @@ from tests.unit.frontends.sites import site_of
 from plait.agent.options.config import Config
 from plait.frontends.engines.serving import ServiceReconciler
 from plait.frontends.engines.work_queue import WorkQueue
+from plait.runtime.tasks import until_one_ends
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
-from plait.tasks import until_one_ends
 
 
 async def test_a_record_of_a_newer_version_is_a_fault_and_does_not_end_the_agent() -> None:

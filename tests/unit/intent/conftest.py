@@ -6,8 +6,8 @@ import pytest
 
 from plait.intent import Intent, audit
 from plait.intent.lookup.router_checks import read_router
-from plait.model.routers import Peering
-from plait.model.topology import Topology
+from plait.model.routing.routers import Peering
+from plait.model.routing.topology import Topology
 from plait.store import keys
 from plait.store.api import Batch, Committed, Compare, Conflict, LeaseId, Revision, Snapshot, Store, Write
 from plait.store.memory import MemoryStore

@@ -8,7 +8,7 @@ from tests.unit.intent.outside import routed_out
 
 from plait.intent import Intent, NotFound, PortSpec
 from plait.intent.external.publishing import parse_number
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait.store import keys
 from plait.store.api import Put, Snapshot
 from plait.store.memory import MemoryStore

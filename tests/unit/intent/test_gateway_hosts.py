@@ -5,7 +5,7 @@ import pytest
 from plait.intent.cluster.gateway_hosts import in_failover_order
 from plait.intent.cluster.host_states import HostState
 from plait.model.entities import Host, LiveHost, Network
-from plait.model.uplinks import PROBES_GATEWAYS
+from plait.model.routing.uplinks import PROBES_GATEWAYS
 
 WAN = Network(id="wan", name="wan", vni=9, physical="out")
 

@@ -20,12 +20,12 @@ from plait.intent.errors import NotGranted
 from plait.intent.external.publishing import PortNumber
 from plait.intent.label_objects import end_unused
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_port
+from plait.model.cluster.grants import Grant
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork, DockerPool
-from plait.model.grants import Grant
-from plait.model.label_needs import LabelNeed, LabelReport
-from plait.model.membership import Admission
-from plait.model.policy import Action, Direction
+from plait.model.engines.docker import DockerNetwork, DockerPool
+from plait.model.engines.label_needs import LabelNeed, LabelReport
+from plait.model.security.policy import Action, Direction
 from plait.model.services import Affinity, Check, Orchestration, Service
 from plait.store import keys
 from plait.store.api import Put

@@ -17,7 +17,7 @@ from plait.intent.ports.address_pairs import parse_pair
 from plait.intent.ports.dhcp_options import parse_option
 from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.policy import Direction, Protocol
+from plait.model.security.policy import Direction, Protocol
 from plait.store.memory import MemoryStore
 
 LIKELY = [

@@ -15,8 +15,8 @@ from plait.intent.external.snat_addresses import claim_exit, give_back_exit
 from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
-from plait.model.external import V6Egress
-from plait.model.policy import Protocol
+from plait.model.routing.external import V6Egress
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.store.api import Store
 

@@ -11,7 +11,7 @@ from tests.support.tiers import sized
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.intent.ports.address_pairs import parse_pair
 from plait.model.checks import Invalid
-from plait.model.policy import MAX_PRIORITY, Action, Direction
+from plait.model.security.policy import MAX_PRIORITY, Action, Direction
 from plait.store.api import Store
 
 Operation = tuple[str, ...]

@@ -9,9 +9,9 @@ from tests.support.tiers import sized
 
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.ports.address_pairs import parse_pair
-from plait.model import addresses
 from plait.model.entities import Ipv6Mode
-from plait.model.policy import Direction
+from plait.model.networks import addresses
+from plait.model.security.policy import Direction
 from plait.store.api import MAX_COMMIT_OPS, Put, Store
 from plait.store.memory import MemoryStore
 

@@ -12,7 +12,7 @@ from tests.support.tiers import sized
 from plait.intent import Intent, IntentError, PortSpec, audit
 from plait.intent.services.service_spec import ServiceSpec, parse_health, parse_port
 from plait.model.checks import Invalid
-from plait.model.dns_names import names_of_port, names_of_service
+from plait.model.networks.dns_names import names_of_port, names_of_service
 from plait.store.api import Store
 
 Operation = tuple[str, ...]

@@ -14,7 +14,7 @@ from plait.intent import Intent, IntentError, InUse, PortSpec
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Health, Port, PortState, PortStatus
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_BYTES, Batch, KeyAt, LeaseLost, Put
 from plait.store.election import Election

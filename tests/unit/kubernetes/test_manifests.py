@@ -9,7 +9,7 @@ import pytest
 from plait.cluster import options
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates
-from plait.tasks import closed_after
+from plait.runtime.tasks import closed_after
 from plait_kubernetes.api import SERVERS, Api, ApiFailed
 from plait_kubernetes.credentials import outdated
 from plait_kubernetes.manifests import api_servers, store_mounts

@@ -13,7 +13,7 @@ from tests.unit.manifest.stores import revision
 
 from plait.model.codec import encode
 from plait.model.entities import Health
-from plait.model.policy import Action, Direction
+from plait.model.security.policy import Action, Direction
 from plait.store import keys
 from plait.store.api import Put
 

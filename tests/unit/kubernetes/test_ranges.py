@@ -10,8 +10,8 @@ from tests.lab.kubernetes.objects import namespace, service
 from tests.unit.kubernetes.world import World
 
 from plait.frontends.host_networks import refuse_overlaps
-from plait.net.links import LinkUnusable, Reached
-from plait.tasks import closed_after, until_one_ends
+from plait.net.devices.links import LinkUnusable, Reached
+from plait.runtime.tasks import closed_after, until_one_ends
 from plait_kubernetes import network
 from plait_kubernetes.api import Api, ApiFailed, Watches
 from plait_kubernetes.objects import KINDS

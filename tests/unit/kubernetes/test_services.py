@@ -12,7 +12,7 @@ from plait.intent.external.snat_addresses import claim_exit
 from plait.intent.lookup.reading import read_of_host
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost
-from plait.model.host_uplink import PHYSICAL
+from plait.model.routing.host_uplink import PHYSICAL
 from plait.model.services import Affinity
 from plait.store import keys
 from plait.store.api import Put

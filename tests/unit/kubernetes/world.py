@@ -9,9 +9,9 @@ from tests.lab.kubernetes import objects as yaml
 from tests.unit.manifest.stores import WatchedStore
 
 from plait.intent import Intent, PortSpec
-from plait.model.addresses import HOST_MACS
 from plait.model.entities import Network, Port
-from plait.model.policy import Action, AddressEntry, Direction, Group, Rule
+from plait.model.networks.addresses import HOST_MACS
+from plait.model.security.policy import Action, AddressEntry, Direction, Group, Rule
 from plait.store.api import ABSENT, KeyAt
 from plait_kubernetes import controller, network
 from plait_kubernetes.mirror import PREFIXES, LeaderStore, Mirror

@@ -9,7 +9,7 @@ import pytest
 
 from plait.lab.journal import Journal
 from plait.lab.processes import spawn
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 
 
 def test_a_process_is_on_record_with_its_start_time_and_is_ended_by_undo(tmp_path: Path) -> None:

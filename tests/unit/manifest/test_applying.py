@@ -14,7 +14,7 @@ from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits
 from plait.manifest.plan.desired import UNLISTED
 from plait.model.checks import Invalid
-from plait.model.policy import Direction
+from plait.model.security.policy import Direction
 
 SHOP = """
 networks:

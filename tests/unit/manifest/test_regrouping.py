@@ -16,7 +16,7 @@ from plait.manifest.applying import Applier
 from plait.manifest.text.reading import read
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
-from plait.model.policy import Action, Group
+from plait.model.security.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.follow import reread

@@ -8,11 +8,11 @@ from tests.unit.manifest.worlds import Document
 from plait.intent import Intent, audit
 from plait.manifest.kinds.objects import Entities
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import AddressEntry, Direction, Group, Protocol, Rule
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.topology import Topology
-from plait.model.verdict import Attempt, RemoteSets, judge
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Topology
+from plait.model.security.policy import AddressEntry, Direction, Group, Protocol, Rule
+from plait.model.security.verdict import Attempt, RemoteSets, judge
 
 PACKETS = ((Protocol.TCP, 22), (Protocol.TCP, 80), (Protocol.TCP, 443), (Protocol.ICMP, 0))
 STRANGERS = ("198.51.100.7", "203.0.113.1")

@@ -4,9 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from plait.model import addresses, checks
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Subnet
+from plait.model.networks import addresses
 
 
 def subnet(prefix: str, gateway: str | None = None) -> Subnet:

@@ -5,8 +5,8 @@ import pytest
 
 from plait.model.codec import SCHEMA, SchemaTooNew, decode, encode
 from plait.model.entities import AddressPair, DhcpOption, Entity, HostRoute, Ipv6Mode, LiveHost, Port, Subnet
-from plait.model.policy import Action, AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.security.policy import Action, AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
 
 MAC = "02:00:00:00:00:01"
 

@@ -8,8 +8,8 @@ import pytest
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network
-from plait.model.segments import DirectLink, DirectRange
-from plait.model.topology import span
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.routing.topology import span
 from plait.model.view.direct import conflicts, numbers_of
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from plait.model.dns_names import names_of_port
 from plait.model.entities import Port
+from plait.model.networks.dns_names import names_of_port
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from plait.model import codec
 from plait.model.checks import Invalid
-from plait.model.domains import covering, domain, is_public
 from plait.model.entities import Port
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
-from plait.model.verdict import Attempt, RemoteSets, judge, name_refused_by
+from plait.model.security.domains import covering, domain, is_public
+from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
+from plait.model.security.verdict import Attempt, RemoteSets, judge, name_refused_by
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from plait.model.entities import LiveHost, Network
-from plait.model.ipv6_mtu import too_small_for_ipv6
+from plait.model.networks.ipv6_mtu import too_small_for_ipv6
 
 
 @pytest.mark.parametrize(

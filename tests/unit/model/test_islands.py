@@ -1,7 +1,7 @@
 """Routers that don't lead to each other don't cost each other anything."""
 
 from plait.model.entities import Network
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.routers import Peering, Router, RouterInterface
 from plait.model.view.records import Change
 from plait.model.view.view import View
 

@@ -5,7 +5,7 @@ from uuid import UUID
 from xml.etree.ElementTree import fromstring
 
 from plait.model.entities import Port
-from plait.model.libvirt import interface_id, interface_xml, port_in
+from plait.model.networks.libvirt import interface_id, interface_xml, port_in
 
 
 def test_only_the_uuid_of_a_port_names_it():

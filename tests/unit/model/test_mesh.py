@@ -3,8 +3,8 @@
 import pytest
 
 from plait.model.checks import Invalid
-from plait.model.mesh import MeshHost, endpoint
 from plait.model.messages import socket_text
+from plait.model.underlay.mesh import MeshHost, endpoint
 
 KEY = "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg="
 

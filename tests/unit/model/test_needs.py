@@ -1,7 +1,7 @@
 """The needs of a host, worked out again after each change without a look at everything."""
 
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.view.needs import needs, published_here
 from plait.model.view.records import Change
 from plait.model.view.view import View

@@ -1,9 +1,9 @@
 """Numbers of a host's own: given to what is new, given back by what is gone, kept by what stays."""
 
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.policy import Action, Direction, Rule
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import FloatingAddress
+from plait.model.security.policy import Action, Direction, Rule
 from plait.model.view.numbering import give_back, renumber
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import CONJUNCTION, METER, MULTICAST, POLICY, View

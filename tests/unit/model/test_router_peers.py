@@ -3,8 +3,8 @@
 from itertools import permutations
 
 from plait.model.entities import Endpoint, Network, Port
-from plait.model.external import RouterGateway
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.view.records import Change, ViewRecord
 from plait.model.view.router_peers import first_living, in_order, peers
 from plait.model.view.view import View

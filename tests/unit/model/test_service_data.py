@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from plait.model.applications import (
+from plait.model.cluster.grants import Grant
+from plait.model.compose.applications import (
     Application,
     ApplicationService,
     DataContents,
@@ -11,9 +12,8 @@ from plait.model.applications import (
     DataMount,
     Machine,
 )
+from plait.model.compose.service_data import ServiceData, is_data
 from plait.model.entities import Endpoint, Network
-from plait.model.grants import Grant
-from plait.model.service_data import ServiceData, is_data
 
 H1, H2, REINSTALLED = Machine("h1", "a"), Machine("h2", "b"), Machine("h1", "c")
 

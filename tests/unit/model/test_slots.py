@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from plait.model.policy import Action, Direction, Protocol, Rule
-from plait.model.slots import other_side, port_prefixes, slots_of
+from plait.model.security.policy import Action, Direction, Protocol, Rule
+from plait.model.security.slots import other_side, port_prefixes, slots_of
 
 
 def covered(first: int, last: int) -> list[int]:

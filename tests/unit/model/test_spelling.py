@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Transport
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 
 TCP, UDP, ICMP, ANY = Protocol.TCP, Protocol.UDP, Protocol.ICMP, Protocol.ANY
 

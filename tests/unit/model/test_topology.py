@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
-from plait.model.topology import Hop, Topology
+from plait.model.routing.routers import Peering, Router, RouterInterface, StaticRoute
+from plait.model.routing.topology import Hop, Topology
 
 ROUTERS = ("a", "b", "c", "d")
 SUBNETS = ("10.0.0.0/16", "10.1.0.0/16", "10.1.2.0/24", "10.2.0.0/16", "10.3.0.0/16")

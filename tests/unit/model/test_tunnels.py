@@ -3,7 +3,7 @@
 import pytest
 
 from plait.model.entities import LiveHost, Transport
-from plait.model.tunnels import Tunnel, needed, other_ports, own_ports
+from plait.model.underlay.tunnels import Tunnel, needed, other_ports, own_ports
 
 VXLAN = (Transport.VXLAN,)
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.model.entities import LiveHost, Network
-from plait.model.uplinks import PROBES_GATEWAYS, by_preference, relays_of
+from plait.model.routing.uplinks import PROBES_GATEWAYS, by_preference, relays_of
 
 WAN = Network(id="wan", name="wan", vni=900, physical="out", vlan=7)
 _NEW = LiveHost(name="new", vtep="192.0.2.1", abilities=(PROBES_GATEWAYS,), uplinks=("out",))

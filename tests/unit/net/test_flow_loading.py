@@ -4,8 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.vswitch import flow_loading
-from plait.net.vswitch.saved_flows import FORMAT, Entries, FlowsUnusable, Header, Journal, SavedFlow, try_lock
+from plait.net.ovs.vswitch import flow_loading
+from plait.net.ovs.vswitch.saved_flows import (
+    FORMAT,
+    Entries,
+    FlowsUnusable,
+    Header,
+    Journal,
+    SavedFlow,
+    try_lock,
+)
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlowMod
 

@@ -10,10 +10,10 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from plait.docker.compose.folder import LINK
-from plait.model.applications import WatchedFiles
-from plait.model.docker import OVERRIDE_FILE
-from plait.model.watched_files import Disk
-from plait.net import folders
+from plait.model.compose.applications import WatchedFiles
+from plait.model.compose.watched_files import Disk
+from plait.model.engines.docker import OVERRIDE_FILE
+from plait.net.disk import folders
 
 DISK = Disk(folders.contents_at, folders.is_older, folders.inode)
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.host_dns import of_containers, of_host
+from plait.net.ip.host_dns import of_containers, of_host
 from plait.wire.resolv_conf import ServerOptions
 
 ETC, RESOLVED, MANAGED, DNSMASQ = (

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.support.ports import free_port
 
-from plait.net import http_client
+from plait.net.http import http_client
 
 EMPTY = b"HTTP/1.1 204 X\r\n\r\n"
 

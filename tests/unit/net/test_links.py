@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from plait.net import links
+from plait.net.devices import links
 
 
 def test_a_process_that_ends_during_the_search_hides_no_other_namespace(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from plait.net.notify import Notifier
+from plait.net.processes.notify import Notifier
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.net import programs
+from plait.net.processes import programs
 
 
 def test_a_program_that_hangs_is_killed_and_named() -> None:

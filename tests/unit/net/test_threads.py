@@ -3,7 +3,7 @@
 import asyncio
 import threading
 
-from plait.net.threads import to_its_end
+from plait.runtime.threads import to_its_end
 
 
 async def test_a_caller_without_time_left_goes_on_when_the_thread_has_ended() -> None:

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.http_server import HttpResponse
-from plait.net.unix_http import MAX_BODY_BYTES, HttpError, listen, serving, whole
-from plait.net.unix_socket import SocketUnusable
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import MAX_BODY_BYTES, HttpError, listen, serving, whole
+from plait.net.transport.unix_socket import SocketUnusable
 
 
 async def ask(path: Path, method: str, target: str) -> bytes:

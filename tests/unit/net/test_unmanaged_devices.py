@@ -10,7 +10,7 @@ import pytest
 from plait.features.encryption.kernel import mesh_path
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.veth import FastPathLink
-from plait.net.host_services import digest_of, place_of
+from plait.net.devices.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 
 PACKAGING = Path(__file__).parents[3] / "packaging"

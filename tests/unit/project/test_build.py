@@ -10,7 +10,7 @@ from hatchling.builders.sdist import SdistBuilder
 from hatchling.builders.wheel import WheelBuilder
 
 from plait import __version__
-from plait.net import build
+from plait.net.processes import build
 
 ROOT = Path(__file__).parents[3]
 

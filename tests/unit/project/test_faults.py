@@ -18,11 +18,11 @@ from plait.diagnose.problems import explained, store_problem
 from plait.doctor import faults as doctor_faults
 from plait.doctor.fault_catalogue import declared
 from plait.frontends.engines.containers import problem_of, read_member
-from plait.model import components, fault_kinds
-from plait.model.accepted_problems import identity_of
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
-from plait.model.faults import FaultKind
+from plait.model.health import components, fault_kinds
+from plait.model.health.accepted_problems import identity_of
+from plait.model.health.faults import FaultKind
 
 ROOT = Path(__file__).parents[3]
 

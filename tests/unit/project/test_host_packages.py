@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.host_packages import LIBRARIES, Needed, check_packages
+from plait.runtime.host_packages import LIBRARIES, Needed, check_packages
 
 ROOT = Path(__file__).parents[3]
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from plait.intent.ports.dhcp_options import check_options, parse_option
 from plait.model.entities import DhcpOption, FixedAddress, HostRoute, Network, Port, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.protocols.dhcp import answer
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
 from plait.protocols.lease import Leases, leases_of

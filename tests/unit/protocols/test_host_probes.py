@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.entities import LiveHost
-from plait.model.reachability import PROBES_HOSTS
 from plait.protocols.host_probes import Silences, next_on_ring
 
 ROUNDS = 3

@@ -6,7 +6,7 @@ from ipaddress import IPv6Address
 import pytest
 
 from plait.model.entities import HostRoute, Ipv6Mode, Network, Port, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.protocols.identity import link_local, service_mac
 from plait.protocols.router_advertisements import (
     FIRST_PAUSE_S,

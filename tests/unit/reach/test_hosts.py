@@ -9,7 +9,7 @@ from tests.support.stores import FaultyStore
 from plait.model import codec
 from plait.model.entities import LiveHost
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp, living_hosts
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.follow import Available, Unavailable

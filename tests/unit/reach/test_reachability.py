@@ -20,8 +20,8 @@ from plait.intent import Intent
 from plait.intent.cluster.host_states import host_states, read_host
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
+from plait.model.cluster.reachability import PROBED, PROBES_HOSTS, HostReachability, not_lost
 from plait.model.entities import LiveHost
-from plait.model.reachability import PROBED, PROBES_HOSTS, HostReachability, not_lost
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, LeasedHosts, living_hosts
 from plait.reach.liveness import HEARING_S, Liveness
 from plait.reach.refusals import Refusals

@@ -9,7 +9,7 @@ from contextlib import aclosing
 import pytest
 from tests.support.stores import FaultyStore
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import Batch, Change, Compacted, Delete, Put, Revision
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow, read_together
 from plait.store.memory import MemoryStore

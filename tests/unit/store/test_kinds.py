@@ -8,7 +8,7 @@ import pytest
 from plait.cluster.etcd.key_ranges import OF_HOSTS, OF_MANAGERS
 from plait.diagnose.bundle.redaction import Redactor
 from plait.model.entities import Entity, Port, Subnet
-from plait.model.policy import AddressEntry
+from plait.model.security.policy import AddressEntry
 from plait.store import keys
 from plait.store.kinds import (
     BUNDLED,

@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from plait.model.codec import encode
-from plait.model.external import FloatingAddress
+from plait.model.routing.external import FloatingAddress
 from plait.model.view.view import View
 from plait.store.view_loader import NetworkSource, ViewLoader
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import count
 
 from plait.intent import InUse, NotFound, Taken
-from plait.model.policy import Action, AddressEntry, AddressGroup, Direction, Group, Rule
+from plait.model.security.policy import Action, AddressEntry, AddressGroup, Direction, Group, Rule
 from plait_kubernetes import names
 from plait_kubernetes.policies import GroupSpec, Policies, RuleSpec
 from plait_kubernetes.sync.round import Round

@@ -19,9 +19,9 @@ import structlog
 from plait.intent import NotFound, Taken, closing
 from plait.intent.commit.transactions import in_flight
 from plait.intent.policy.barriers import wait_for_entries, wait_for_members
-from plait.model.addresses import is_host_mac
 from plait.model.entities import Port
-from plait.model.policy import CLOSED, Group
+from plait.model.networks.addresses import is_host_mac
+from plait.model.security.policy import CLOSED, Group
 from plait_kubernetes import names
 from plait_kubernetes.objects import PARENT_MAC, NetworkPolicy, Pod
 from plait_kubernetes.policies import Member, as_prefix, compile_policies

@@ -11,9 +11,9 @@ from plait.intent import InUse
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.routing.topology import span
 from plait.model.services import Service
-from plait.model.topology import span
 from plait_kubernetes import network
 from plait_kubernetes.objects import Ref
 from plait_kubernetes.sync.round import Round

@@ -14,9 +14,9 @@ from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
 from plait.intent.services.backend_spec import BackendSpec
 from plait.model.entities import Subnet
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
+from plait.model.routing.topology import span
 from plait.model.services import Backend, Service
-from plait.model.topology import span
 from plait_kubernetes import names
 from plait_kubernetes.objects import Refusal
 from plait_kubernetes.services import Balancer, compile_services, with_former

@@ -16,7 +16,7 @@ from plait.intent import IntentError, NotFound, PortSpec
 from plait.intent.commit.transactions import in_flight
 from plait.model import checks
 from plait.model.entities import Port, Subnet
-from plait.model.segments import MAX_VLAN
+from plait.model.networks.segments import MAX_VLAN
 from plait_kubernetes import names
 from plait_kubernetes.api import ApiFailed
 from plait_kubernetes.objects import PARENT_MAC, SUBPORT, Pod, Refusal, Subport

@@ -15,6 +15,6 @@ A service's name is its load balancer's id, in the project of plait-neutron, whi
 a package of its own, because Octavia's environment need not have Neutron.
 """
 
-from plait.host_packages import Needed, check_packages
+from plait.runtime.host_packages import Needed, check_packages
 
 check_packages("plait-octavia", Needed("octavia", "19", newest=19))

@@ -21,15 +21,15 @@ from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Problem, ProblemReport
-from plait.model.external import FloatingAddress, Publication
-from plait.model.faults import first_problems
+from plait.model.health.faults import first_problems
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.model.services import Service
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import LeaseLost, Put, Store, StoreError
 from plait.store.election import Election, Term
 from plait.store.follow import Changes, Full, follow
-from plait.tasks import until_one_ends, wait_at_most
 from plait_octavia import config, database, settle, statuses
 from plait_octavia.balancer import Balancer
 

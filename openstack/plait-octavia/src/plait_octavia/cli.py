@@ -12,8 +12,8 @@ from oslo_db.exception import DBError
 from plait.cluster.member_store import MemberStore
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
+from plait.runtime.tasks import closed_after
 from plait.store.api import StoreError
-from plait.tasks import closed_after
 from plait_octavia import config, database, settle
 from plait_octavia.agent import is_ours
 

@@ -10,7 +10,7 @@ from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.intent.services.service_state import ServiceState
 from plait.model.checks import Invalid
-from plait.model.external import FloatingAddress
+from plait.model.routing.external import FloatingAddress
 from plait.model.services import Service
 from plait_octavia.balancer import Balancer
 from plait_octavia.wanted import NOTHING, Published, Wanted, wanted

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from plait.intent.services.backend_spec import BackendSpec, canonical
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import MAX_SLOTS, MAX_WEIGHT, MIN_INTERVAL_MS, BackendCheck, Check, ServicePort
 from plait_octavia.balancer import Balancer, Listener, Member, Monitor, Pool
 

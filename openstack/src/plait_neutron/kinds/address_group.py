@@ -8,7 +8,7 @@ from neutron.db.models import address_group as models
 from plait.intent import Intent
 from plait.intent.policy.address_groups import canonical
 from plait.model.codec import decode
-from plait.model.policy import AddressEntry, AddressGroup
+from plait.model.security.policy import AddressEntry, AddressGroup
 from plait.store import keys
 from plait_neutron.kinds.entities import named
 from plait_neutron.sync.kind import Kind, Row

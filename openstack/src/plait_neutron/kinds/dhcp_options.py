@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.dhcp_options import turned_off
 from plait.model.entities import DhcpOption
+from plait.model.networks.dhcp_options import turned_off
 from plait.wire.dhcp import Option, classless_routes
 from plait.wire.dhcpv6 import link_layer_duid, ntp_servers
 from plait.wire.domain_names import encode_names

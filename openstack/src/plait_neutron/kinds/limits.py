@@ -9,7 +9,7 @@ from neutron_lib.db import api as db_api
 from neutron_lib.plugins import constants, directory
 from neutron_lib.services.qos import constants as qos_constants
 
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 from plait_neutron.sync.kind import Kind, Row, Spec
 
 

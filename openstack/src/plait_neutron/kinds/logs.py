@@ -14,7 +14,7 @@ from neutron_lib.services.logapi import constants
 from sqlalchemy import Row, or_
 
 from plait.intent import Intent, Taken
-from plait.model.policy import Action, Logged
+from plait.model.security.policy import Action, Logged
 
 _EVENTS = {constants.ACCEPT_EVENT: Logged.ACCEPTED, constants.DROP_EVENT: Logged.DROPPED}
 _GROUPS = {

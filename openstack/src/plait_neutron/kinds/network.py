@@ -17,7 +17,7 @@ from plait.intent.errors import some
 from plait.intent.networks.qos import QosTarget
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Transport
-from plait.model.segments import place_of, segment_of
+from plait.model.networks.segments import place_of, segment_of
 from plait_neutron.config import project_types_option
 from plait_neutron.kinds import racks
 from plait_neutron.kinds.entities import changes, named, spec_of, title

@@ -32,7 +32,7 @@ from plait.intent.ports.port_status import port_statuses
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, PortState, Subnet
-from plait.model.policy import CLOSED, PERSONAL, Group
+from plait.model.security.policy import CLOSED, PERSONAL, Group
 from plait.store.reads import read_all
 from plait_neutron import sync
 from plait_neutron.kinds import bare_metal, claims, logs, subports

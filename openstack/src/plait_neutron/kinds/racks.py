@@ -23,7 +23,7 @@ from neutron_lib.plugins import directory
 from oslo_config import cfg
 from sqlalchemy import exists, orm
 
-from plait.model.segments import segment_of
+from plait.model.networks.segments import segment_of
 from plait_neutron.ml2.agents import AGENT_TYPE, uplinks_of
 from plait_neutron.sync.kind import Row
 

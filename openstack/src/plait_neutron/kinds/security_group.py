@@ -14,7 +14,7 @@ from plait.intent import Intent, NotFound
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.policy import Action, AddressGroup, Direction, Group, Protocol, Rule
+from plait.model.security.policy import Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait_neutron.kinds import logs
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title

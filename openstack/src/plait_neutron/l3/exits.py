@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable
 
 from neutron_lib import constants
 
-from plait.model.routers import StaticRoute
-from plait.model.topology import span
+from plait.model.routing.routers import StaticRoute
+from plait.model.routing.topology import span
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.sync.kind import Row
 

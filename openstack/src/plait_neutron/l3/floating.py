@@ -19,9 +19,9 @@ from plait.intent.cluster.unserved_floating import unserved_floating
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import QosTarget
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.faults import Fault
-from plait.model.qos import Qos
+from plait.model.health.faults import Fault
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import FloatingAddress
 from plait_neutron import sync
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.kinds.limits import LimitedKind

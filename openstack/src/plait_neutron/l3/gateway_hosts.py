@@ -16,7 +16,7 @@ from neutron_lib.plugins import directory
 
 from plait.intent import Intent
 from plait.intent.routing.gateways import MAX_HOSTS
-from plait.model.segments import physical_of
+from plait.model.networks.segments import physical_of
 from plait_neutron import sync
 from plait_neutron.ml2.agents import AGENT_TYPE, ANSWERING, uplinks_of
 from plait_neutron.sync.neutron import Neutron

@@ -9,9 +9,9 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from sqlalchemy import orm
 
-from plait.model.external import RouterGateway
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.topology import Topology
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Topology
 from plait_neutron.l3 import exits
 from plait_neutron.l3.further_gateways import GatewayKind
 from plait_neutron.l3.router import RouterKind, RouterSpec

@@ -10,7 +10,7 @@ from contextlib import aclosing
 from plait.intent import Intent
 from plait.intent.lookup.uses import uses_of
 from plait.model.codec import decode
-from plait.model.external import FloatingAddress, Publication
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.store import keys
 from plait.store.follow import Changes, Full, follow
 from plait.store.reads import read_objects

@@ -44,7 +44,7 @@ from oslo_utils.uuidutils import is_uuid_like
 
 from plait.intent.routing.interfaces import MAX_BESIDE
 from plait.model.checks import Invalid
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait_neutron import sync
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED

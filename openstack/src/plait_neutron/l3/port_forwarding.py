@@ -17,8 +17,8 @@ from plait.intent.lookup import names
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.security.policy import Protocol
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS
 from plait.store.reads import read_all

@@ -18,11 +18,11 @@ from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.intent.networks.qos import QosTarget
 from plait.model import checks
 from plait.model.entities import Network, Subnet
-from plait.model.external import V6Egress
-from plait.model.qos import Qos
-from plait.model.routers import Router, StaticRoute
-from plait.model.segments import segment_of
-from plait.model.topology import span
+from plait.model.networks.qos import Qos
+from plait.model.networks.segments import segment_of
+from plait.model.routing.external import V6Egress
+from plait.model.routing.routers import Router, StaticRoute
+from plait.model.routing.topology import span
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.entities import changes, named, neutron_ids, title
 from plait_neutron.kinds.limits import LimitedKind, limits_of_networks

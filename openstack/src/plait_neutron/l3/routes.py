@@ -6,7 +6,7 @@ from typing import NamedTuple
 from plait.intent.routing.routes import MAX_ROUTES
 from plait.model import checks
 from plait.model.checks import Invalid, IPNetwork
-from plait.model.routers import MAX_NEXT_HOPS, StaticRoute
+from plait.model.routing.routers import MAX_NEXT_HOPS, StaticRoute
 from plait_neutron.sync.kind import Row
 
 

@@ -22,9 +22,9 @@ from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory, utils
 
 from plait.intent import Intent
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.follow import follow
-from plait.tasks import wait_at_most
 from plait_neutron import sync
 from plait_neutron.kinds import racks
 from plait_neutron.sync.neutron import Neutron

@@ -14,7 +14,7 @@ from neutron_lib.plugins import directory
 from neutron_lib.plugins.ml2 import api
 from oslo_config import cfg
 
-from plait.model.segments import segment_of
+from plait.model.networks.segments import segment_of
 from plait_neutron import config, sync
 from plait_neutron.kinds import bare_metal, claims, former_servers, racks
 from plait_neutron.kinds.address_group import AddressGroupKind

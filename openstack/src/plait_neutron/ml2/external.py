@@ -11,7 +11,7 @@ from neutron_lib.plugins import directory
 from neutron_lib.plugins.ml2 import api
 
 from plait.model.checks import Invalid
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait_neutron.kinds import claims
 from plait_neutron.sync.kind import Row
 

@@ -19,8 +19,8 @@ from plait.features.chains.model import Chain, ChainEnd, Classifier, Function
 from plait.intent import Intent, InUse
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.policy import Protocol
-from plait.model.topology import span
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.sfc.groups import GroupKind
 from plait_neutron.sync.kind import Ref, Row

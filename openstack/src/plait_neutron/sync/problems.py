@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from plait.model.codec import decode, encode
 from plait.model.entities import Problem, ProblemReport
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError, Write
 from plait.store.lease import LeaseKeeper

@@ -16,7 +16,7 @@ from oslo_config import cfg
 
 from plait.cluster.member_store import MemberStore
 from plait.intent import Intent
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import LeaseLost, Store, StoreError
 from plait.store.election import Election
 from plait_neutron.sync import vnis

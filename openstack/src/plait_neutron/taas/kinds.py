@@ -14,8 +14,8 @@ from neutron_taas.db.tap_mirror_db import TapMirror
 from plait.features.mirrors.model import Mirror, MirrorDirection
 from plait.intent import Intent
 from plait.model.checks import Invalid
-from plait.model.collectors import collector
 from plait.model.entities import MAX_VNI, Port
+from plait.model.underlay.collectors import collector
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron

@@ -17,9 +17,9 @@ from typing import Any
 
 import msgspec
 
-from plait import agentless
 from plait.model.messages import Message, PlaitError, remedy_of
-from plait.net.unix_socket import bound_at, sole_owner
+from plait.net.transport.unix_socket import bound_at, sole_owner
+from plait.runtime import agentless
 
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
 """Large enough for CNI's GC, which names all containers of a host."""

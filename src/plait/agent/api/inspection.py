@@ -18,14 +18,14 @@ from plait.flows.connection import FIRST, state_text
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.policy import Rule
-from plait.model.qos import TrafficDirection
+from plait.model.networks.qos import TrafficDirection
+from plait.model.security.policy import Rule
 from plait.model.view.metering import of_port
 from plait.model.view.records import Attachment, Key, Number, PeerStates, ResolvedEndpoint
 from plait.model.view.view import METER
-from plait.net.appctl import AppctlError, appctl
-from plait.net.openflow import OpenFlowConnection
-from plait.net.stream import Unreachable
+from plait.net.ovs.appctl import AppctlError, appctl
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.transport.stream import Unreachable
 from plait.reconcile.switch import differing_keys
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.oxm import match

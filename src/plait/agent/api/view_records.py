@@ -16,7 +16,7 @@ from plait.model.entities import (
     PortStatus,
     Subnet,
 )
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.model.view.kinds import view_kinds
 from plait.model.view.view import View
 from plait.reach.api import is_foreign

@@ -23,20 +23,21 @@ from plait.agent.engine import PORTION
 from plait.agent.faults import STARTING
 from plait.agent.part import Part
 from plait.diagnose.agent_view import CALL, REFUSAL_CALL, AgentView
-from plait.model import copy_age, formats
+from plait.model import formats
+from plait.model.cluster import copy_age
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Host, LiveHost, Port
-from plait.model.membership import Admission
 from plait.model.messages import Message
 from plait.model.view.records import Key
-from plait.net.files import read_secret, write_secret
+from plait.net.disk.files import read_secret, write_secret
 from plait.reach.opening import Plane
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.kinds import Records, records_of_all
 from plait.store.reads import readable
 from plait.store.url import is_same_store
-from plait.tasks import wait_at_most
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver

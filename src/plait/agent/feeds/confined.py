@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.model import fault_kinds
 from plait.model.entities import Endpoint
+from plait.model.health import fault_kinds
 from plait.model.view.records import Change, Key
 from plait.model.view.screening import confined_hosts, deciding_kinds, screen
 from plait.reach.records import APART, apart, port_of

@@ -14,8 +14,8 @@ from plait.agent.feeds.prefixes import PrefixFollower
 from plait.agent.feeds.sources import AGENT_SOURCES, ExternalSource, PortsSource, ReportingDecoder
 from plait.agent.part import Part
 from plait.agent.replica.replica import Replica
-from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
+from plait.model.routing import host_uplink
 from plait.model.view.needs import Needs
 from plait.model.view.records import Change, Key, Uplinks
 from plait.reach.api import Interest

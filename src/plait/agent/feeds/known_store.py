@@ -33,7 +33,8 @@ from msgspec.structs import replace
 from plait.agent.part import Part
 from plait.model.codec import encode
 from plait.model.messages import Message
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import SharedWork
 from plait.store import keys
 from plait.store.api import (
     ABSENT,
@@ -67,7 +68,6 @@ from plait.store.identity import (
     sealed,
 )
 from plait.store.reads import as_read, portions
-from plait.tasks import SharedWork
 
 log = structlog.get_logger("plait.store")
 EPOCH_TTL_S = 3600

@@ -21,7 +21,7 @@ from plait.agent.replica.replica import Replica
 from plait.model.messages import Message
 from plait.model.services import Backend
 from plait.model.view.records import Change
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.follow import (
     Available,

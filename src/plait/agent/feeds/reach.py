@@ -14,7 +14,7 @@ from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.withheld import WithheldEndpoints
 from plait.agent.part import Part
 from plait.model.entities import Endpoint, LiveHost, Port
-from plait.model.lookups import OnDemandNetwork
+from plait.model.networks.lookups import OnDemandNetwork
 from plait.model.view.records import Change, Key
 from plait.reach.api import (
     Announced,
@@ -28,8 +28,8 @@ from plait.reach.api import (
     ReachUnavailable,
     Withdrawn,
 )
-from plait.retry import Retry
-from plait.tasks import until_one_ends
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends
 
 log = structlog.get_logger("plait.reach")
 

@@ -17,11 +17,11 @@ from collections.abc import Callable, Collection, Iterable
 import structlog
 
 from plait.agent.faults import Faults
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port
-from plait.model.segments import physical_of
+from plait.model.health import fault_kinds
+from plait.model.networks.segments import physical_of
 from plait.model.view.needs import Needs
 from plait.model.view.records import Attachment, Change, Uplinks
 from plait.store import keys

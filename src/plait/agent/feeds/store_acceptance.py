@@ -18,10 +18,10 @@ import structlog
 
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.part import Part
+from plait.model.cluster.copy_age import CopyAge
 from plait.model.codec import encode
-from plait.model.copy_age import CopyAge
 from plait.model.entities import Port
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import KeyAt, LeaseLost, Put, Snapshot, Store, StoreError
 from plait.store.identity import HeldHost, StoreDifference, StoreIdentity, identity_in

@@ -34,8 +34,9 @@ from plait.agent.replica.records import ReplicaRecords
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.model import codec, fault_kinds
+from plait.model import codec
 from plait.model.entities import Port
+from plait.model.health import fault_kinds
 from plait.model.services import Backend, BackendHealth
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens

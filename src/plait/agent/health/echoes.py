@@ -20,9 +20,9 @@ from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.tasks import wait_at_most
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.runtime.tasks import wait_at_most
 from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_echo, encode_probe
 
 ROUND_S = 0.05

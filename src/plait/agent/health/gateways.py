@@ -20,14 +20,14 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.uplink_neighbours import sender_without_address
 from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Problem, Subnet
-from plait.model.host_uplink import is_host_uplink
-from plait.model.uplinks import PROBES_GATEWAYS
+from plait.model.health import fault_kinds
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.routing.uplinks import PROBES_GATEWAYS
 from plait.model.view.lens import Lens
 from plait.model.view.records import Uplinks
 from plait.protocols.unanswered_probes import UnansweredProbes
-from plait.tasks import until_tick_s, wait_at_most
+from plait.runtime.tasks import until_tick_s, wait_at_most
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
 

@@ -1,7 +1,7 @@
 """Probes of other hosts' switches, so that an unreachable host is withdrawn before its lease expires.
 
 `echoes.py` sends them, `protocols/host_probes.py` chooses the hosts and counts their silence, and
-`model/reachability.py` has the verdict. Nothing is written while all answer.
+`model/cluster/reachability.py` has the verdict. Nothing is written while all answer.
 
 This host objects whenever another host reports it unreachable, so its lease decides as long as its agent
 reaches the store.
@@ -17,13 +17,13 @@ import structlog
 from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
 from plait.agent.health.unattended import UnattendedHosts
 from plait.agent.part import Part, Task
+from plait.model.cluster.grants import Confinement
+from plait.model.cluster.reachability import PROBES_HOSTS, HostReachability
 from plait.model.entities import LiveHost
-from plait.model.grants import Confinement
-from plait.model.reachability import PROBES_HOSTS, HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 from plait.reach.hosts import Outlast, SharedHosts, living_hosts, never_outlasts
 from plait.reach.opening import Plane
-from plait.tasks import next_tick
+from plait.runtime.tasks import next_tick
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver

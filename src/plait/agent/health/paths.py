@@ -19,15 +19,15 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
+from plait.model.health import fault_kinds
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_among
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.reach.api import members_among
-from plait.tasks import next_tick, wait_at_most
+from plait.runtime.tasks import next_tick, wait_at_most
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
 
 REST_S = 2.0

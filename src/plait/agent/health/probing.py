@@ -21,13 +21,13 @@ from plait.apps.address_checks import external_check_path
 from plait.apps.host_services import aliases
 from plait.flows.alias import check_source, external_check_alias
 from plait.flows.matches import version_of
-from plait.model.host_address import checked_from
 from plait.model.messages import socket_text
+from plait.model.networks.host_address import checked_from
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.host_services import INNER
-from plait.net.sockets import is_connected
+from plait.net.devices.host_services import INNER
+from plait.net.transport.sockets import is_connected
 from plait.protocols.health import Finding
 from plait.wire.errors import MalformedMessage
 from plait.wire.http_status import MAX_STATUS_LINE_BYTES, decode_status, encode_request

@@ -15,14 +15,14 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.model import causes, fault_kinds
 from plait.model.entities import Port, Problem
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.health import causes, fault_kinds
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Attachment
-from plait.net.listeners import SocketEnd, listeners_in
+from plait.net.containers.listeners import SocketEnd, listeners_in
 from plait.protocols.unanswered_probes import UnansweredProbes
-from plait.tasks import next_tick
+from plait.runtime.tasks import next_tick
 
 START_S = 60.0
 ROUND_S = 2.0

@@ -29,14 +29,14 @@ from plait.agent.switch.underlay import Vtep
 from plait.apps.transport import control_tunnel_actions
 from plait.flows.matches import version_of
 from plait.flows.punt import Punt
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, TranslatedVtep, TunnelSenders
 from plait.reach.api import FOREIGN_HOST, all_upgraded
-from plait.retry import Retry
-from plait.tasks import wait_at_most
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.wire.tunnel_probe import MIN_BYTES, TunnelProbe, decode_probe, encode_echo, encode_probe
 
 log = structlog.get_logger("plait.tunnels")

@@ -34,8 +34,8 @@ from msgspec.structs import replace
 from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
 from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.entities import LiveHost
-from plait.model.reachability import PROBES_HOSTS
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store.api import Reader, StoreError
 from plait.store.follow import Unavailable

@@ -1,4 +1,4 @@
-"""This host's end of the host uplink (`model/host_uplink.py`, `net/host_uplink`).
+"""This host's end of the host uplink (`model/routing/host_uplink.py`, `net/host_uplink`).
 
 desired       the view --> what the host is to have
 kernel        that state --> the link, nftables and forwarding

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from plait.agent.host_uplink.desired import HostPort
-from plait.model import fault_kinds
-from plait.model.faults import Fault
-from plait.model.host_uplink import version_of
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import abridged
+from plait.model.routing.host_uplink import version_of
 from plait.net.firewall import moves
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import ACCEPT, STRANGER, Condition, Packet

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from plait.model.addresses import PODS_NETWORK
 from plait.model.entities import LiveHost, Network
-from plait.model.external import Publication, uplink_mtu_bytes
-from plait.model.host_uplink import (
+from plait.model.networks.addresses import PODS_NETWORK
+from plait.model.routing.external import Publication, uplink_mtu_bytes
+from plait.model.routing.host_uplink import (
     EVERY_ADDRESS,
     GATEWAY,
     PROXY,
@@ -16,7 +16,7 @@ from plait.model.host_uplink import (
     tunnel_ports,
     version_of,
 )
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import EarlierPublications, RoutedSubnet
 from plait.model.view.routed_subnets import candidates

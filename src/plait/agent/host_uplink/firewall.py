@@ -5,8 +5,8 @@ from collections.abc import Collection, Sequence
 from plait.agent.faults import first_faults
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.missed_rules import ContainerSubnet, missed_rule
-from plait.model.faults import Fault
-from plait.model.host_uplink import EVERY_ADDRESS
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import EVERY_ADDRESS
 from plait.net.firewall import closures, docker_user, legacy
 from plait.net.firewall.closures import Published
 from plait.net.firewall.listing import Table

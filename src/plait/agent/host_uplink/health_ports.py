@@ -11,12 +11,12 @@ import msgspec
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.apps.balance import active_backends, is_local_backend
-from plait.model import fault_kinds
+from plait.model.health import fault_kinds
 from plait.model.services import Service
 from plait.model.view.lens import Lens
-from plait.net import sockets
-from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.tasks import wait_at_most
+from plait.net.http.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
+from plait.net.transport import sockets
+from plait.runtime.tasks import wait_at_most
 
 RETRY_S = 5.0
 _LIMITS = HttpLimits(body_bytes=None, connections=64, client_connections=16, connection_s=5)

@@ -17,10 +17,10 @@ from plait.agent.faults import first_faults
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import EXEMPT_FILE
 from plait.migrations.exemptions import has_held_ports
-from plait.model import fault_kinds
-from plait.model.faults import Fault
-from plait.model.host_uplink import EVERY_ADDRESS, version_of
-from plait.net.files import write_secret
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import EVERY_ADDRESS, version_of
+from plait.net.disk.files import write_secret
 from plait.net.firewall import closures, listing
 from plait.net.firewall.closures import Evasion, Published
 from plait.net.firewall.listing import Table

@@ -6,14 +6,15 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
-from plait.model.policy import Protocol
-from plait.net import conntrack, links, nftables
+from plait.model.security.policy import Protocol
+from plait.net.devices import links
+from plait.net.devices.isolation import seal
+from plait.net.devices.links import LinkUnusable
+from plait.net.devices.namespaces import NamespaceUnusable
 from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
 from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
-from plait.net.isolation import seal
-from plait.net.links import LinkUnusable
-from plait.net.namespaces import NamespaceUnusable
-from plait.net.netlink import all_addresses
+from plait.net.ip.netlink import all_addresses
+from plait.net.netfilter import conntrack, nftables
 
 _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
 

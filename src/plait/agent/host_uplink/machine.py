@@ -31,20 +31,20 @@ from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
 from plait.agent.host_uplink.orders import Order, Report
 from plait.agent.host_uplink.ports import HeldPorts, Refusal
 from plait.agent.options.config import Config
-from plait.model.faults import Fault
-from plait.model.host_uplink import Listener
-from plait.model.mesh import Encryption
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
-from plait.net import nftables
+from plait.model.routing.host_uplink import Listener
+from plait.model.underlay.mesh import Encryption
+from plait.net.devices.host_services import digest_of
+from plait.net.devices.link_notices import LinkNames, ignoring
+from plait.net.devices.links import LinkUnusable
+from plait.net.devices.namespaces import NamespaceUnusable
 from plait.net.firewall import listing
-from plait.net.host_services import digest_of
 from plait.net.host_uplink import forwarding, link
 from plait.net.host_uplink.ruleset import TABLE
-from plait.net.link_notices import LinkNames, ignoring
-from plait.net.links import LinkUnusable
-from plait.net.namespaces import NamespaceUnusable
-from plait.net.threads import to_its_end
-from plait.tasks import notices, until_one_ends, until_tick_s, wait_at_most
+from plait.net.netfilter import nftables
+from plait.runtime.tasks import notices, until_one_ends, until_tick_s, wait_at_most
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.uplink")
 

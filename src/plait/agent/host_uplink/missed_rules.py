@@ -3,12 +3,12 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from plait.model import fault_kinds
-from plait.model.docker import GATEWAY_BRIDGE, is_of_docker
+from plait.model.engines.docker import GATEWAY_BRIDGE, is_of_docker
 from plait.model.entities import Network, Port
-from plait.model.external import Publication
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import abridged
+from plait.model.routing.external import Publication
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.routed_subnets import on_uplink
 from plait.model.view.view import View

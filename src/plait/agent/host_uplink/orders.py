@@ -8,8 +8,8 @@ import msgspec
 from plait.agent.host_uplink.desired import DesiredUplink
 from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.ports import Refusal
-from plait.model.faults import Fault
-from plait.model.host_uplink import Listener
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import Listener
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):

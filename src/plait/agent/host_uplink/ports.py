@@ -16,11 +16,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
-from plait.model.host_uplink import Listener
-from plait.net import programs, reexec, sockets
-from plait.net.files import write_secret
+from plait.model.routing.host_uplink import Listener
+from plait.net.disk.files import write_secret
 from plait.net.host_uplink import relay
-from plait.net.process_id import ProcessId
+from plait.net.processes import programs, reexec
+from plait.net.processes.process_id import ProcessId
+from plait.net.transport import sockets
 
 FREE_FOR_S = 60.0
 PID_FILE, EXEMPT_FILE = "host-ports.pid", "host-ports.exempt"

@@ -25,21 +25,21 @@ from plait.agent.host_uplink.orders import Machine, Order, Report
 from plait.agent.part import DevicePart, Turn
 from plait.agent.replica.replica import Replica
 from plait.intent.errors import NotUp, Taken
-from plait.model import fault_kinds
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.external import Publication
-from plait.model.faults import Fault
-from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
 from plait.model.view.records import Change, Key, KeyKind, RouteClaim, RoutedSubnet, Uplinks
 from plait.model.view.routed_subnets import candidates, choose, claim_of, lasting_claims, on_uplink
 from plait.model.view.view import View
 from plait.net.host_uplink.link import TO_SWITCH
-from plait.net.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.connection import Vswitch
 from plait.reach.api import all_upgraded
+from plait.runtime.tasks import until_one_ends, until_tick_s, wait_at_most
 from plait.store import keys
-from plait.tasks import until_one_ends, until_tick_s, wait_at_most
 
 R = TypeVar("R", RoutedSubnet, RouteClaim)
 

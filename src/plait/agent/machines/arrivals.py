@@ -26,19 +26,19 @@ from plait.flows.punt import Punt
 from plait.intent import Intent, IntentError
 from plait.intent.lookup.names import network_of_port
 from plait.intent.ports.port_status import port_statuses
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import NO_INTERFACE, LiveHost, Port, PortState
-from plait.model.faults import Fault
-from plait.model.libvirt import admits
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.networks.libvirt import admits
 from plait.model.view.records import Arrival, Change, Key
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Interface
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Interface
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
 from plait.store.reads import read_object, reported
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.machines")
 

@@ -14,19 +14,19 @@ from plait.agent.engine import Engine
 from plait.agent.machines.matching import Match, is_of_nova, match
 from plait.agent.part import DevicePart
 from plait.intent.lookup.names import network_of_port
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.faults import Fault
-from plait.model.libvirt import port_in
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.networks.libvirt import port_in
 from plait.model.view.records import Key
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Interface
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Interface
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
 from plait.store.reads import read_object
-from plait.tasks import until_one_ends, wait_at_most
 
 _AGAIN_S = 5.0
 """The interval at which a reported tap is matched again: no event tells of changes to other hosts' ports."""

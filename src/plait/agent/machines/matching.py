@@ -10,11 +10,11 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from plait.model import fault_kinds
 from plait.model.entities import Port
-from plait.model.faults import Fault
-from plait.model.libvirt import admits, port_in
-from plait.net.vswitch.types import Interface
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.networks.libvirt import admits, port_in
+from plait.net.ovs.vswitch.types import Interface
 
 _OF_NEUTRON = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 

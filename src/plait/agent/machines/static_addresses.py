@@ -14,12 +14,12 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.model import fault_kinds
-from plait.model.addresses import is_host_mac
 from plait.model.entities import Port
-from plait.model.topology import span
+from plait.model.health import fault_kinds
+from plait.model.networks.addresses import is_host_mac
+from plait.model.routing.topology import span
 from plait.model.view.records import Key
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.internet import ETH_ARP, ETH_IPV6
 
 REPORTED_S = 600.0

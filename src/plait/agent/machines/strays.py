@@ -12,14 +12,14 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.agent.machines.matching import is_of_nova
 from plait.agent.part import DevicePart
-from plait.model import fault_kinds
 from plait.model.entities import Port
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.view.records import Arrival
 from plait.model.view.view import View
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Interface
-from plait.tasks import wait_at_most
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Interface
+from plait.runtime.tasks import wait_at_most
 
 GRACE_S = 10.0
 _EVERY_S = 5.0

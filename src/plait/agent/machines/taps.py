@@ -17,17 +17,17 @@ from contextlib import suppress
 from plait.agent.engine import Engine
 from plait.agent.machines.matching import other_mac
 from plait.agent.part import DevicePart
-from plait.model import fault_kinds
 from plait.model.entities import Network, Port
-from plait.model.faults import Fault
-from plait.model.libvirt import admits, tap_mac
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.networks.libvirt import admits, tap_mac
 from plait.model.view.records import Key
 from plait.model.view.view import View
-from plait.net import links
-from plait.net.offloads import has_checksum_offload
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Interface
-from plait.tasks import wait_at_most
+from plait.net.devices import links
+from plait.net.devices.offloads import has_checksum_offload
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Interface
+from plait.runtime.tasks import wait_at_most
 
 _EVERY_S = 5.0
 

@@ -29,11 +29,11 @@ from plait.agent.options.underlay import DirectOptions, EncryptionOptions
 from plait.features import OPTIONS, Hook
 from plait.model import checks
 from plait.model.entities import Transport
-from plait.model.fault_kinds import OVERRULED_OPTION
-from plait.model.faults import Fault
-from plait.model.mesh import Encryption
-from plait.model.segments import DirectLink
-from plait.model.topology import span
+from plait.model.health.fault_kinds import OVERRULED_OPTION
+from plait.model.health.faults import Fault
+from plait.model.networks.segments import DirectLink
+from plait.model.routing.topology import span
+from plait.model.underlay.mesh import Encryption
 from plait.reach.opening import Plane
 
 FEATURE_OPTIONS: Hook[type[FeatureOptions]] = Hook(OPTIONS)

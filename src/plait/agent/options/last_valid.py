@@ -16,7 +16,7 @@ import msgspec
 from plait.agent.options.config import CLUSTER_FILE, Config, load
 from plait.agent.options.option import ConfigError, read_toml
 from plait.model import formats
-from plait.net.files import read_secret, write_secret
+from plait.net.disk.files import read_secret, write_secret
 
 FILE = "last-valid-options"
 

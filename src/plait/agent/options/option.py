@@ -14,8 +14,8 @@ from itertools import pairwise, product
 from pathlib import Path
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from plait.input_file import read_text
 from plait.model.messages import PlaitError
+from plait.runtime.input_file import read_text
 
 ENVIRONMENT_PREFIX = "PLAIT_"
 HIDDEN = "***"

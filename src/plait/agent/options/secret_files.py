@@ -12,9 +12,9 @@ from pathlib import Path
 
 from plait.agent.options.config import Config, config_files
 from plait.agent.options.option import declared
-from plait.input_file import read_bytes
-from plait.model.fault_kinds import READABLE_SECRET
-from plait.model.faults import Fault
+from plait.model.health.fault_kinds import READABLE_SECRET
+from plait.model.health.faults import Fault
+from plait.runtime.input_file import read_bytes
 
 _NAMES = "|".join(declaration.name for declaration in declared(Config) if declaration.option.is_secret)
 _URL_WITH_PASSWORD = r"""["'][\w+]+://[^\s:@"']*:[^\s"'?]+@"""

@@ -7,9 +7,9 @@ from typing import Annotated, Self
 
 from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
-from plait.model.host_uplink import PHYSICAL
-from plait.net.stream import TlsFiles
-from plait.net.vswitch.types import PortIo
+from plait.model.routing.host_uplink import PHYSICAL
+from plait.net.ovs.vswitch.types import PortIo
+from plait.net.transport.stream import TlsFiles
 
 
 class Datapath(StrEnum):

@@ -7,8 +7,8 @@ from typing import Annotated, cast
 
 from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
-from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, host_address
-from plait.model.segments import DirectLink, DirectRange
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.underlay.mesh import NEW_NETWORK, NEW_PORT, Encryption, host_address
 
 SHORTEST_PREFIX, LONGEST_PREFIX = 8, 28
 

@@ -29,17 +29,17 @@ from plait.agent.switch.access import SwitchLink
 from plait.apps.floating_ips import local_floating_ip, shared_floating_network
 from plait.apps.floating_relay import relayed_floating_ip
 from plait.flows.punt import Punt
-from plait.model import host_uplink
-from plait.model.addresses import mac_of
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, HostSnatAddresses
-from plait.model.routers import Router
+from plait.model.networks.addresses import mac_of
+from plait.model.routing import host_uplink
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses
+from plait.model.routing.routers import Router
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, WithheldAddress
 from plait.protocols.address_probes import AddressProbes
 from plait.protocols.neighbours import Where
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import decode_sender, encode_probe
 

@@ -15,12 +15,12 @@ from typing import NamedTuple
 from plait.agent.part import Part
 from plait.intent.commit import spares
 from plait.model.entities import Port, Subnet
-from plait.model.topology import span
-from plait.retry import Retry
+from plait.model.routing.topology import span
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Reader, StoreError
 from plait.store.reads import read_all
-from plait.tasks import wait_at_most
 
 READ_TIMEOUT_S = 1.0
 REFUSED_S = 30.0

@@ -10,7 +10,7 @@ from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning, is_announced
 from plait.model.entities import Endpoint, Port
-from plait.model.topology import host_prefix
+from plait.model.routing.topology import host_prefix
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Change, Claim, Key
 from plait.model.view.view import View

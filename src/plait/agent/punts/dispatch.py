@@ -14,7 +14,7 @@ from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, LOOKUP, NETWORK, NEXT_
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Port
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import ETH_IPV4
 from plait.wire.openflow.actions import CONTROLLER, ct, nat, output

@@ -22,7 +22,7 @@ from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send, outputs
 from plait.model.entities import Endpoint, Port
 from plait.model.recent import Recent
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.model.services import Service
 from plait.model.view.records import Key, KeyKind, ResolvedEndpoint
 from plait.model.view.view import View

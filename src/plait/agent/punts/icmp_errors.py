@@ -19,15 +19,15 @@ from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
 from plait.model.entities import Network, Port, Transport
-from plait.model.external import FloatingAddress, HostSnatAddresses, uplink_mtu_bytes
-from plait.model.routers import Router, RouterInterface, segment_between
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, uplink_mtu_bytes
+from plait.model.routing.routers import Router, RouterInterface, segment_between
+from plait.model.routing.topology import span
 from plait.model.services import Service
-from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Tunnels, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import SERVICE, View
-from plait.net.vswitch.border import BORDER_OFPORT
+from plait.net.ovs.vswitch.border import BORDER_OFPORT
 from plait.wire.icmp import IcmpError, error_from_destination, icmp_error, too_big
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
 from plait.wire.offender import Offender, offender

@@ -32,9 +32,9 @@ from plait.flows.registers import (
 )
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import LiveHost, Network
-from plait.model.external import HostSnatAddresses, Publication
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.external import HostSnatAddresses, Publication
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.model.view.indexes import number_outside
 from plait.model.view.lens import Lens
 from plait.model.view.records import Number, ResolvedEndpoint

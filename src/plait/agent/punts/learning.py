@@ -37,9 +37,9 @@ from plait.agent.punts.endpoint_announcements import holder_of
 from plait.apps.l2 import forwarding_keys
 from plait.apps.resolve import responder_keys
 from plait.model.entities import Endpoint, Network, Port, Subnet
-from plait.model.flooding import REQUESTS, is_within_pair, reserved_groups
-from plait.model.lookups import LookupKind, Question
-from plait.model.topology import span
+from plait.model.networks.flooding import REQUESTS, is_within_pair, reserved_groups
+from plait.model.networks.lookups import LookupKind, Question
+from plait.model.routing.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, LearnedAddresses

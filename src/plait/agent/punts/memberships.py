@@ -16,12 +16,12 @@ from plait.agent.punts.dispatch import Punted
 from plait.agent.switch.access import SwitchLink
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, KeyKind, Subscription, Throttle
 from plait.protocols.identity import link_local
 from plait.protocols.querier import ROUND_S, Querier
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.membership import decode_reports, igmp_query, mld_query
 from plait.wire.openflow.actions import output
 

@@ -38,13 +38,13 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network, Port
-from plait.model.flooding import REQUESTS, is_switch_port, is_within_pair
-from plait.model.routers import Router, RouterInterface
-from plait.model.topology import Hop, span
+from plait.model.networks.flooding import REQUESTS, is_switch_port, is_within_pair
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import Hop, span
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 from plait.protocols.identity import service_mac
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES

@@ -7,7 +7,7 @@ import structlog
 
 from plait.agent.punts.dispatch import Punted
 from plait.flows.pipeline import Table
-from plait.model.policy import Direction, Protocol, Rule
+from plait.model.security.policy import Direction, Protocol, Rule
 from plait.model.view.view import View
 from plait.wire.conversation import decode_conversation
 

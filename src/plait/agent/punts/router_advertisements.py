@@ -17,8 +17,8 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint
 from plait.protocols.router_advertisements import Schedule, advertisements_of, answer_destination, withdrawals
 from plait.protocols.subnets import as_offered
+from plait.runtime.tasks import wait_until
 from plait.store.reads import portions
-from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.router_advertisement import (
     ALL_NODES,

@@ -15,14 +15,14 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.apps.screen import Permit, permits
 from plait.flows.punt import Punt
-from plait.model import fault_kinds
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import Network
-from plait.model.faults import Fault
-from plait.model.grants import Confinement
-from plait.model.routers import Router
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.tasks import wait_at_most
+from plait.runtime.tasks import wait_at_most
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 
 SETTLE_S = 2.0

@@ -24,14 +24,14 @@ from plait.apps.floating_ips import is_responder
 from plait.apps.gateway_hosts import is_active_gateway_host
 from plait.apps.ingress import egress_gateways, ingress_target
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, HostSnatAddresses
-from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, Uplinks
 from plait.model.view.view import View
-from plait.tasks import wait_at_most
+from plait.runtime.tasks import wait_at_most
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
 

@@ -30,14 +30,14 @@ from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
-from plait.model.external import HostSnatAddresses
-from plait.model.routers import Router
+from plait.model.networks.addresses import mac_of
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.routing.routers import Router
 from plait.model.view.records import Change, Key, Neighbour, WithheldAddress
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Forgotten, Learned, Neighbours, Pass, SendQuery, Unreachable, Where
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error
 from plait.wire.internet import ETH_IPV4, ETH_IPV6, ETHERNET_HEADER_BYTES

@@ -23,10 +23,11 @@ from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, in_flight
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import PortDraft
-from plait.model import addresses, spelling
+from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
+from plait.model.networks import addresses
 from plait.model.recent import memo
 from plait.store import keys
 from plait.store.reads import reported

@@ -12,8 +12,8 @@ from contextlib import suppress
 from plait.agent.replica.records import ReplicaRecords
 from plait.intent.commit import spares
 from plait.model.entities import FixedAddress, OtherNames, Port
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
-from plait.tasks import wait_at_most
 
 NEXT_CALL_S = 3.0
 """How long a port that Docker is still building may stay unchanged."""

@@ -27,16 +27,17 @@ from plait.intent.commit import spares
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.creation import PortCreation
 from plait.intent.ports.draft import candidate_subnets, subnet_around
-from plait.model import fault_kinds, spelling
+from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.external import Publication
+from plait.model.health import fault_kinds
+from plait.model.routing.external import Publication
 from plait.model.services import Service
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys, relations
 from plait.store.api import Store, StoreError, StoreUnavailable
-from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.replica")
 

@@ -8,9 +8,9 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, Port
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.store import keys
 from plait.store.kinds import key_of
 

@@ -22,9 +22,9 @@ from plait.agent.state_cache import StateCache
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Endpoint, Entity, Host, Port
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.announced import backends_of
 from plait.store import keys

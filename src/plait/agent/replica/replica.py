@@ -18,7 +18,8 @@ from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
 from plait.model.codec import encode
 from plait.model.messages import Message
-from plait.retry import LAST_RETRY_S, Retry
+from plait.runtime.retry import LAST_RETRY_S, Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import (
     ABSENT,
@@ -38,7 +39,6 @@ from plait.store.api import (
 from plait.store.follow import TOGETHER, Changes, Full, SharedSnapshots, Unavailable, follow, read_together
 from plait.store.identity import identity_in
 from plait.store.reads import portions
-from plait.tasks import wait_at_most
 
 _ROOTS, _STORE = "roots", "store"
 """Topics of notes."""

@@ -6,10 +6,10 @@ networks with their routers and services, and all security groups of their proje
 
 from collections.abc import Iterator
 
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Entity, Network, Port
-from plait.model.external import Publication
-from plait.model.policy import Group
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Group
 from plait.model.view.kinds import view_kinds
 from plait.store import keys
 from plait.store.kinds import kind_of

@@ -27,14 +27,14 @@ from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import readdressed, uses_of
 from plait.intent.ports.deletion import delete_ports, plan_unused
-from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.dns_names import has_former_name, is_of_task
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import IMPLICIT
+from plait.model.networks import addresses
+from plait.model.networks.dns_names import has_former_name, is_of_task
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.security.policy import IMPLICIT
 from plait.model.services import Backend, BackendHealth
 from plait.store import keys, relations
 from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, Write

@@ -18,12 +18,12 @@ from plait.agent.engine import Engine
 from plait.agent.part import CachePart, Parts, Turn
 from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
-from plait.model.policy import AddressGroup, Group
+from plait.model.security.policy import AddressGroup, Group
 from plait.model.view.records import Key
-from plait.net.appctl import AppctlError, revalidated
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import USERSPACE
-from plait.retry import Retry
+from plait.net.ovs.appctl import AppctlError, revalidated
+from plait.net.ovs.vswitch.types import USERSPACE
+from plait.net.transport.stream import Unreachable
+from plait.runtime.retry import Retry
 
 log = structlog.get_logger("plait.flows")
 

@@ -1,4 +1,4 @@
-"""Writes the records of this host's containers (`model/container_records.py`).
+"""Writes the records of this host's containers (`model/engines/container_records.py`).
 
 Rule 1: a change waits `WAIT_S` for a commit of the replica, and joins it. So a container's start needs no
 further commit, and a crash loop causes at most one in that time.
@@ -22,15 +22,15 @@ from msgspec.structs import replace
 from plait.agent.faults import Faults
 from plait.agent.part import Part
 from plait.agent.replica.replica import Replica
-from plait.model import fault_kinds
 from plait.model.codec import encode
-from plait.model.container_records import MAX_ENTRIES, ContainerRecord
-from plait.retry import Retry
+from plait.model.engines.container_records import MAX_ENTRIES, ContainerRecord
+from plait.model.health import fault_kinds
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied, StoreError, Write
 from plait.store.moving.records import commits
 from plait.store.reads import portions, reported
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.report")
 

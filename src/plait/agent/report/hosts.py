@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
 from plait.intent.cluster.silent_hosts import note_silence
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost, Transport
-from plait.model.grants import Confinement
-from plait.model.tunnels import other_ports
+from plait.model.underlay.tunnels import other_ports
 from plait.model.view.records import Key
 from plait.store.api import Store, StoreError
 

@@ -19,7 +19,7 @@ import structlog
 
 from plait.model.codec import encode
 from plait.model.entities import Entity
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import MAX_COMMIT_OPS, Conflict, Delete, Item, Put, Store, StoreError, Write
 from plait.store.kinds import RecordKind
 from plait.store.reads import as_read, portions

@@ -12,12 +12,12 @@ import msgspec
 from plait.agent.engine import Engine
 from plait.intent.errors import counted
 from plait.model.entities import NO_INTERFACE, Endpoint, Network, Port, PortState, PortStatus, Subnet
-from plait.model.policy import Group, Rule
-from plait.model.segments import physical_of
-from plait.model.slots import slots_of
+from plait.model.networks.segments import physical_of
+from plait.model.security.policy import Group, Rule
+from plait.model.security.slots import slots_of
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
-from plait.net.vswitch.report import is_missing_device
+from plait.net.ovs.vswitch.report import is_missing_device
 
 
 class PortVerdict(msgspec.Struct, frozen=True):

@@ -24,7 +24,7 @@ from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
 from plait.model.view.announced import with_backends
 from plait.model.view.records import Key
 from plait.reach.api import Reach, ReachUnavailable
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Item, Put, Store, StoreError, Write
 

@@ -35,7 +35,8 @@ from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Barriers, Contact, Health, Host, LiveHost
 from plait.model.messages import Message, PlaitError
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import (
     ABSENT,
@@ -51,7 +52,6 @@ from plait.store.api import (
 )
 from plait.store.lease import LeaseKeeper
 from plait.store.reads import read_item
-from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.presence")
 

@@ -13,11 +13,11 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.model.messages import Message
+from plait.model.networks.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.model.view.view import View
-from plait.net.netlink import route_mtu_bytes
-from plait.tasks import wait_at_most
+from plait.net.ip.netlink import route_mtu_bytes
+from plait.runtime.tasks import wait_at_most
 
 COMPONENT = "mtu"
 ROUTES_EVERY_S = 10.0

@@ -24,19 +24,19 @@ from plait.intent.errors import IntentError
 from plait.intent.external.snat_addresses import VERSIONS, claim_exit, exits_of_host, give_back_exit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses
-from plait.model.host_uplink import PHYSICAL, is_host_uplink
 from plait.model.messages import Message
-from plait.model.routers import Router
-from plait.model.segments import physical_of
+from plait.model.networks.segments import physical_of
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.routing.host_uplink import PHYSICAL, is_host_uplink
+from plait.model.routing.routers import Router
 from plait.model.view.needs import published_here
 from plait.model.view.records import Key, KeyKind, Uplinks, WithheldAddress
 from plait.model.view.view import View
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.reads import read_object
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.exits")
 

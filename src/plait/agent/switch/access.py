@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
 from plait.model.messages import Message
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.stream import TlsFiles
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import Underlay
-from plait.tasks import closed_after
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import Underlay
+from plait.net.transport.stream import TlsFiles
+from plait.runtime.tasks import closed_after
 from plait.wire.openflow.multipart import FlowStats
 
 OLDEST = (3, 1)

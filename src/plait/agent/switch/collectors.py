@@ -2,12 +2,12 @@
 
 from collections.abc import Collection, Iterable
 
-from plait.model.collectors import Collector, Encapsulation, collector_of
 from plait.model.entities import LiveHost, Network, Transport
+from plait.model.underlay.collectors import Collector, Encapsulation, collector_of
 from plait.model.view.needs import collectors
 from plait.model.view.records import Change, CollectorPorts, Key
 from plait.model.view.view import View
-from plait.net.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.connection import Vswitch
 
 _ENCRYPTS = "this host encrypts its tunnels, and copies would be sent unencrypted: mirror to a port"
 _NEEDS_GRE = "the userspace datapath can't use ERSPAN together with GRE networks: use gre:// or vxlan://"

@@ -20,11 +20,11 @@ from plait.agent.engine import Engine
 from plait.agent.part import CachePart, Parts
 from plait.agent.switch.access import SwitchAccess
 from plait.model.entities import LiveHost
-from plait.net import conntrack
-from plait.net.appctl import USERSPACE_DATAPATH, AppctlError, appctl, revalidated
-from plait.net.openflow import OpenFlowConnection
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import KERNEL
+from plait.net.netfilter import conntrack
+from plait.net.ovs.appctl import USERSPACE_DATAPATH, AppctlError, appctl, revalidated
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch.types import KERNEL
+from plait.net.transport.stream import Unreachable
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushConnections
 

@@ -4,8 +4,8 @@
     ovsdb: port numbers, problems --> attachments, tunnels --> engine
 
 Interfaces that another program attached (a hypervisor, say) are used as they are. Their external_ids:iface-id
-is the port's id, its UUID (`model/libvirt.py`), or its name: Nova writes the id that Neutron gave the port.
-For any other tap, `machines/finder.py` finds the port by its MAC.
+is the port's id, its UUID (`networks/libvirt.py`), or its name: Nova writes the id that Neutron gave the
+port. For any other tap, `machines/finder.py` finds the port by its MAC.
 """
 
 import asyncio
@@ -29,18 +29,17 @@ from plait.agent.switch.vlans import Vlans
 from plait.agent.switch.zones import Zones
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE_ZONES
-from plait.model import fault_kinds
 from plait.model.entities import Port
-from plait.model.libvirt import port_in
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
+from plait.model.networks.libvirt import port_in
 from plait.model.view.records import Arrival, Attachment, Change, HostServices, Key, Uplinks
-from plait.net import endpoint_mtu
-from plait.net.isolation import is_sealed, seal
-from plait.net.ovsdb import ConnectionLost
-from plait.net.stream import Unreachable
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.subports import subport_device
-from plait.net.vswitch.types import (
+from plait.net.devices import endpoint_mtu
+from plait.net.devices.isolation import is_sealed, seal
+from plait.net.ovs.ovsdb import ConnectionLost
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.subports import subport_device
+from plait.net.ovs.vswitch.types import (
     USERSPACE,
     BridgeInfo,
     InterfaceProblem,
@@ -54,8 +53,9 @@ from plait.net.vswitch.types import (
     Underlay,
     UplinkPort,
 )
-from plait.retry import Reconnect, Retry
-from plait.tasks import until_one_ends
+from plait.net.transport.stream import Unreachable
+from plait.runtime.retry import Reconnect, Retry
+from plait.runtime.tasks import until_one_ends
 from plait.wire.ovsdb.operations import OvsdbError
 
 log = structlog.get_logger("plait.switch")

@@ -16,13 +16,13 @@ from plait.agent.engine import Engine
 from plait.agent.part import CachePart, ConnectionPart, Parts, Turn, UnderlayPart
 from plait.agent.switch.access import SwitchLink
 from plait.model.messages import Message
-from plait.net import link_notices
-from plait.net.appctl import AppctlError, appctl, control_socket
-from plait.net.netlink import takes_missed_packets
-from plait.net.packet_sockets import Filters, Tuned, listener, still_tuned, tune
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import Underlay
-from plait.retry import Reconnect
+from plait.net.devices import link_notices
+from plait.net.ip.netlink import takes_missed_packets
+from plait.net.ovs.appctl import AppctlError, appctl, control_socket
+from plait.net.ovs.packet_sockets import Filters, Tuned, listener, still_tuned, tune
+from plait.net.ovs.vswitch.types import Underlay
+from plait.net.transport.stream import Unreachable
+from plait.runtime.retry import Reconnect
 
 log = structlog.get_logger("plait.flows")
 

@@ -1,4 +1,4 @@
-"""Keeps the desired flows in the file that the switch's unit loads (`net/vswitch/saved_flows.py`).
+"""Keeps the desired flows in the file that the switch's unit loads (`net/ovs/vswitch/saved_flows.py`).
 
 Rule 1: a change is in the file before it is sent, so the file is never older than the switch.
 Rule 2: a file that lacks a change is removed. The switch then restarts empty, and drops all packets.
@@ -19,12 +19,12 @@ from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, DevicePart, Parts, UnderlayPart
 from plait.compile import FlowEntry, Touched
 from plait.flows.pipeline import Table
-from plait.model import fault_kinds
+from plait.model.health import fault_kinds
 from plait.model.view.records import Attachment
-from plait.net.openflow import OpenFlowConnection
-from plait.net.vswitch import saved_flows
-from plait.net.vswitch.saved_flows import Entries, Header, Journal, SavedFlow
-from plait.retry import EAGER_RETRY_S, LAST_RETRY_S, Retry
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch import saved_flows
+from plait.net.ovs.vswitch.saved_flows import Entries, Header, Journal, SavedFlow
+from plait.runtime.retry import EAGER_RETRY_S, LAST_RETRY_S, Retry
 
 log = structlog.get_logger("plait.flows")
 

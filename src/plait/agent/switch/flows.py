@@ -24,8 +24,8 @@ from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
 from plait.flows.pipeline import Table, table_name
 from plait.intent.errors import counted
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import EventsLost, SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import EventsLost, SwitchRefused, SwitchUnavailable
 from plait.reconcile.refill import REFILL_FLOWS, REFILL_METER, can_wait
 from plait.reconcile.switch import (
     ActualFlow,
@@ -37,8 +37,8 @@ from plait.reconcile.switch import (
     PutGroup,
     PutMeter,
 )
-from plait.retry import Reconnect, Retry
-from plait.tasks import until_one_ends, wait_until
+from plait.runtime.retry import Reconnect, Retry
+from plait.runtime.tasks import until_one_ends, wait_until
 from plait.wire.openflow.messages import ForeignGroupChange
 from plait.wire.openflow.mods import FlowCommand, FlowMod, GroupCommand, GroupMod, MeterCommand, MeterMod
 from plait.wire.openflow.monitor import ForeignFlowChange, MonitorResumed

@@ -18,11 +18,12 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.net import namespaces, netlink
-from plait.net.host_services import Place, ensure
-from plait.net.namespaces import NamespaceUnusable
-from plait.net.threads import to_its_end
-from plait.retry import Reconnect, Retry
+from plait.net.devices import namespaces
+from plait.net.devices.host_services import Place, ensure
+from plait.net.devices.namespaces import NamespaceUnusable
+from plait.net.ip import netlink
+from plait.runtime.retry import Reconnect, Retry
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.services")
 

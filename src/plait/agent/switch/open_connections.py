@@ -14,8 +14,8 @@ from plait.agent.part import Part
 from plait.model.entities import Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net.keepalives import send_keepalives
-from plait.net.threads import to_its_end
+from plait.net.containers.keepalives import send_keepalives
+from plait.runtime.threads import to_its_end
 
 _PAUSES_S = (0.0, 0.6, 0.6, 2.0, 4.0)
 """Before each round. Other hosts may get the rules later, and Linux answers twice a second at most."""

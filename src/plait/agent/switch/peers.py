@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart
 from plait.model.entities import LiveHost
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.view.records import Change, PeerPorts, PeerStates
 from plait.model.view.router_peers import gateway_hosts, peers
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import PeerPort
-from plait.tasks import wait_until
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import PeerPort
+from plait.runtime.tasks import wait_until
 
 log = structlog.get_logger("plait.peers")
 

@@ -25,13 +25,13 @@ from plait.apps.mappings import (
     udp_connections,
 )
 from plait.flows.zones import FIRST_SHARED_ZONE, LAST_PORT, nat_zone
-from plait.model import fault_kinds
+from plait.model.health import fault_kinds
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import MAPPING
-from plait.net.openflow_link import SwitchUnavailable
-from plait.retry import Reconnect
+from plait.net.ovs.openflow_link import SwitchUnavailable
+from plait.runtime.retry import Reconnect
 from plait.wire.openflow.mods import FlushConnections
 
 log = structlog.get_logger("plait.mappings")

@@ -20,13 +20,13 @@ from plait.agent.part import DevicePart
 from plait.agent.switch.collectors import Collectors, existing_collectors
 from plait.model.entities import LiveHost, Transport
 from plait.model.messages import Message
-from plait.model.tunnels import Tunnel, needed, own_ports
+from plait.model.underlay.tunnels import Tunnel, needed, own_ports
 from plait.model.view.records import Change, Key, Tunnels
-from plait.net.sockets import UdpPorts, in_use
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import TunnelPort
-from plait.retry import Retry
-from plait.tasks import wait_at_most
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import TunnelPort
+from plait.net.transport.sockets import UdpPorts, in_use
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 
 log = structlog.get_logger("plait.tunnels")
 

@@ -19,13 +19,15 @@ from plait.agent.part import Part, UnderlayPart
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
-from plait.net import links, netlink, programs
-from plait.net.netlink import device_with_address
-from plait.net.source_address import ANY_HOST, source_towards
-from plait.net.threads import to_its_end
-from plait.net.vswitch.types import Underlay
+from plait.net.devices import links
+from plait.net.ip import netlink
+from plait.net.ip.netlink import device_with_address
+from plait.net.ip.source_address import ANY_HOST, source_towards
+from plait.net.ovs.vswitch.types import Underlay
+from plait.net.processes import programs
+from plait.runtime.tasks import wait_at_most
+from plait.runtime.threads import to_its_end
 from plait.store.open import split_url
-from plait.tasks import wait_at_most
 from plait.wire.resolution import Sender, encode_question
 
 log = structlog.get_logger("plait.underlay")

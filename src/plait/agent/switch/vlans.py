@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart
 from plait.model.entities import Network
-from plait.model.segments import place_of
+from plait.model.networks.segments import place_of
 from plait.model.view.records import KeyKind
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import UplinkPort
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import UplinkPort
 
 _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")
 

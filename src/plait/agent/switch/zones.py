@@ -13,7 +13,7 @@ from plait.flows.zones import nat_zone
 from plait.model.entities import Port
 from plait.model.view.records import Attachment, Change, Key, Number
 from plait.model.view.view import ZONE
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushZone
 from plait.wire.openflow.oxm import decode_match

@@ -30,12 +30,12 @@ from plait.intent.external.reserved_ports import read_reserved
 from plait.intent.lookup import listing
 from plait.intent.lookup.names import record_key
 from plait.intent.lookup.physical_networks import external_networks, find_host_uplink
-from plait.model.applications import Application
 from plait.model.codec import decode, encode
+from plait.model.compose.applications import Application
 from plait.model.entities import Subnet
-from plait.model.external import Publication
 from plait.model.numbers import Space
-from plait.model.routers import Router
+from plait.model.routing.external import Publication
+from plait.model.routing.routers import Router
 from plait.store import keys
 from plait.store.api import (
     ABSENT,

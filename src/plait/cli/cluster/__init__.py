@@ -1,1 +1,1 @@
-"""Commands about hosts and the store, and about this host's agent, BGP and container engines."""
+"""`plait cluster`, which manages this host's membership and the managers, and `plait store`."""

@@ -24,7 +24,7 @@ from plait.cli.cluster.steps import (
 )
 from plait.cli.commands import local_command, refuse_given
 from plait.cli.session import Session
-from plait.model.grants import Grant, merged
+from plait.model.cluster.grants import Grant, merged
 from plait.model.spelling import seconds_text
 from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.operation import examples
@@ -137,7 +137,7 @@ def invite(
     from plait.cluster.etcd.etcd_members import open_members
     from plait.cluster.files import Files
     from plait.cluster.pki import certificates
-    from plait.model.domains import is_public
+    from plait.model.security.domains import is_public
 
     files = Files()
 
@@ -292,7 +292,7 @@ def serve() -> None:
     from plait.cluster.etcd import etcd, upkeep
     from plait.cluster.etcd.etcd_members import open_members
     from plait.cluster.etcd.peer_port import PeerPort
-    from plait.tasks import until_one_ends
+    from plait.runtime.tasks import until_one_ends
 
     interrupts.leave()
     log.configure()

@@ -30,7 +30,7 @@ from plait.cli.cluster.steps import (
 )
 from plait.cli.commands import local_command
 from plait.cli.session import Session
-from plait.model.mesh import INTERNET_MTU_BYTES, NEW_NETWORK
+from plait.model.underlay.mesh import INTERNET_MTU_BYTES, NEW_NETWORK
 from plait.operations.cluster.membership import accept_losses, encrypt, members
 from plait.operations.results import named
 

@@ -6,9 +6,9 @@ from plait.agent.options.config import sources
 from plait.cli.cluster.steps import options_with
 from plait.cluster.options import NEW_MESH, MeshOptions
 from plait.features.encryption.kernel import mesh_path
-from plait.model.host_uplink import RESERVED_V4
-from plait.model.mesh import NEW_PORT, Encryption
-from plait.net.host_services import digest_of
+from plait.model.routing.host_uplink import RESERVED_V4
+from plait.model.underlay.mesh import NEW_PORT, Encryption
+from plait.net.devices.host_services import digest_of
 
 
 def for_init(network: str | None, *, is_new: bool) -> MeshOptions:

@@ -18,14 +18,15 @@ from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.release import release_devices
 from plait.frontends.host_networks import interface_of, qualified
-from plait.model.mesh import Encryption
-from plait.net import host_networks_guard, links, namespaces, nftables
-from plait.net.appctl import AppctlError
-from plait.net.host_services import digest_of, place_of
+from plait.model.underlay.mesh import Encryption
+from plait.net.devices import links, namespaces
+from plait.net.devices.host_services import digest_of, place_of
+from plait.net.devices.namespaces import NamespaceUnusable, output, run
 from plait.net.host_uplink import link
-from plait.net.namespaces import NamespaceUnusable, output, run
-from plait.net.vswitch import saved_flows
-from plait.net.vswitch.index import OWNED
+from plait.net.netfilter import host_networks_guard, nftables
+from plait.net.ovs.appctl import AppctlError
+from plait.net.ovs.vswitch import saved_flows
+from plait.net.ovs.vswitch.index import OWNED
 
 FEATURE_REMOVAL: Hook[Callable[[Config], None]] = Hook(REMOVAL)
 

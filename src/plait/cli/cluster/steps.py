@@ -15,7 +15,7 @@ import click
 
 from plait.cli.output import remark
 from plait.cli.session import Session
-from plait.model.mesh import MOST_ADDRESSES, host_address
+from plait.model.underlay.mesh import MOST_ADDRESSES, host_address
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config

@@ -10,7 +10,7 @@ import click
 from plait.cli.commands import local_command
 from plait.cli.session import Session
 from plait.intent.errors import counted
-from plait.net.files import replace_file
+from plait.net.disk.files import replace_file
 from plait.operations.cluster.membership import accept
 from plait.operations.operation import examples
 from plait.store.moving import dump_file, transfer

@@ -16,7 +16,7 @@ from urllib.parse import parse_qs, unquote
 import click
 import msgspec
 
-from plait import __version__, own_modules
+from plait import __version__
 from plait.agent.api.calls import CallFailed
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
@@ -24,13 +24,14 @@ from plait.cli.commands import local_command
 from plait.cli.session import BUNDLE_SCHEME, Session, socket_option
 from plait.diagnose.bundle import archive
 from plait.diagnose.bundle.redaction import Redactor
-from plait.input_file import read_text
-from plait.net import programs
+from plait.net.processes import programs
+from plait.runtime import own_modules
+from plait.runtime.input_file import read_text
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import Snapshot, StoreError, split_notices
 from plait.store.open import split_url
 from plait.store.url import PASSWORD_VARIABLE
-from plait.tasks import closed_after
 
 PATIENCE_S = 60.0
 """The time that each part may take."""

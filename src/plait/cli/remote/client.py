@@ -17,8 +17,8 @@ import msgspec
 from plait.api.protocol import FOLDER, HEARTBEAT_S, PATH, Call, Exit, Output
 from plait.cli.commands import OperationCommand, check_options
 from plait.cli.session import Session
-from plait.input_file import read_text
 from plait.operations.parameters import File
+from plait.runtime.input_file import read_text
 
 DEFAULT_PORT = 7951
 CONNECT_S = 10.0
@@ -195,7 +195,7 @@ def connecting() -> Iterator[None]:
     try:
         yield
     except ssl.SSLCertVerificationError as error:
-        from plait.net.stream import OUTSIDE_LIFETIME
+        from plait.net.transport.stream import OUTSIDE_LIFETIME
 
         remedy = (
             "set PLAIT_CA to the file that 'plait api' names, and use a host name that the certificate has"

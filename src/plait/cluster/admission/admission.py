@@ -26,9 +26,9 @@ from plait.intent.errors import InUse, NotFound, Taken
 from plait.intent.label_objects import end_all_unused
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Grant
+from plait.model.cluster.membership import KEY_TAG_DIGITS, Admission, ClusterSettings, StoredJoinToken
 from plait.model.codec import decode, encode
-from plait.model.grants import Grant
-from plait.model.membership import KEY_TAG_DIGITS, Admission, ClusterSettings, StoredJoinToken
 from plait.store import keys
 from plait.store.api import Delete, Item, KeyAt, Put, Store, Write
 from plait.store.reads import as_read, readable

@@ -54,13 +54,13 @@ from plait.cluster.recovery import standby
 from plait.cluster.recovery.history import History, history_of
 from plait.cluster.recovery.rivals import RivalSearch
 from plait.cluster.services import MachineError
-from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError, NotGranted
 from plait.model.checks import Invalid
-from plait.model.membership import Admission, host_of_user
-from plait.net import tls_server
-from plait.net.notify import Notifier
+from plait.model.cluster.membership import Admission, host_of_user
+from plait.net.processes.notify import Notifier
+from plait.net.transport import tls_server
+from plait.runtime.input_file import load_key_pair
 from plait.store import keys
 from plait.store.api import Conflict, StoreError
 

@@ -8,7 +8,7 @@ the hash of the key that was admitted, and renewals keep it. A host whose admiss
 from typing import NamedTuple
 
 from plait.intent.errors import IntentError
-from plait.model.membership import Admission, host_of_user
+from plait.model.cluster.membership import Admission, host_of_user
 
 
 class NotPermitted(IntentError):

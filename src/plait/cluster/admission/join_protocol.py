@@ -19,11 +19,11 @@ from plait.cluster.admission.tokens import Token
 from plait.cluster.files import Paths
 from plait.cluster.pki import certificates
 from plait.cluster.recovery.history import History
-from plait.input_file import load_key_pair
 from plait.model import checks
-from plait.model.membership import Recovery
+from plait.model.cluster.membership import Recovery
 from plait.model.messages import socket_text
 from plait.model.spelling import rounded_time_text
+from plait.runtime.input_file import load_key_pair
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Snapshot, WrittenSince
 
 JOIN_PORT = 7950

@@ -26,7 +26,7 @@ from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, write
 from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
-from plait.model.mesh import endpoint
+from plait.model.underlay.mesh import endpoint
 
 
 async def locate(token: Token) -> Token:

@@ -18,10 +18,10 @@ from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.intent.cluster.docker import docker_networks
 from plait.intent.errors import counted
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import Store, StoreDenied, StoreError, StoreUntrusted
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 
 @dataclass(slots=True)

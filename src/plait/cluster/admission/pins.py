@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from plait.cluster.etcd.reconciling import keep_reconciled
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
 from plait.model.entities import Entity
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost, holders
+from plait.model.underlay.mesh import MeshHost, holders
 from plait.store import keys
 from plait.store.api import Conflict, Item, Put, Store
 from plait.store.reads import as_read

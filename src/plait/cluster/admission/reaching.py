@@ -13,12 +13,12 @@ from typing import Any
 
 from plait.cluster import options
 from plait.cluster.files import Files
-from plait.input_file import load_key_pair
-from plait.model.domains import is_public
-from plait.model.mesh import endpoint
 from plait.model.messages import socket_text
-from plait.net import own_addresses
-from plait.net.netlink import all_addresses, device_with_address
+from plait.model.security.domains import is_public
+from plait.model.underlay.mesh import endpoint
+from plait.net.ip import own_addresses
+from plait.net.ip.netlink import all_addresses, device_with_address
+from plait.runtime.input_file import load_key_pair
 
 ANSWERS_WITHIN_S = 5.0
 GRACE_S = 1.5

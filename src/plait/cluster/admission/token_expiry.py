@@ -5,8 +5,8 @@ import time
 from contextlib import suppress
 
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import StoredJoinToken
 from plait.model.codec import decode
-from plait.model.membership import StoredJoinToken
 from plait.store import keys
 from plait.store.api import Delete, KeyAt, Store, StoreError
 from plait.store.frozen import UnlessFrozen

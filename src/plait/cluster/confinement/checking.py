@@ -18,15 +18,16 @@ from plait.cluster.etcd.key_ranges import is_own
 from plait.intent.commit import spares
 from plait.intent.lookup.names import network_of_port, record_key
 from plait.intent.lookup.uses import Use
-from plait.model import addresses, checks
-from plait.model.applications import Application
+from plait.model import checks
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
+from plait.model.compose.applications import Application
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Host, Network, Port, ProjectObject, Subnet
-from plait.model.external import HostSnatAddresses, Publication
-from plait.model.mesh import MeshHost
-from plait.model.policy import Group, Rule
+from plait.model.networks import addresses
+from plait.model.routing.external import HostSnatAddresses, Publication
+from plait.model.security.policy import Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, Put
 from plait.store.kinds import (

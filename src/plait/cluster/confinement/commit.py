@@ -12,9 +12,9 @@ from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import Rights
 from plait.features import GRANTS, Hook
 from plait.intent.errors import NotGranted
-from plait.model.addresses import is_reserved
+from plait.model.cluster.grants import Grant
 from plait.model.entities import AddressPair, Entity, FixedAddress, Network, Port, Subnet
-from plait.model.grants import Grant
+from plait.model.networks.addresses import is_reserved
 from plait.store import keys
 
 

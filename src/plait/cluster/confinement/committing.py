@@ -16,11 +16,11 @@ from plait.cluster.confinement.commit import Commit
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import confinement_writes, rights_of
 from plait.intent.errors import NotGranted
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
 from plait.model.entities import ProblemReport
-from plait.model.membership import Admission
+from plait.model.health import fault_kinds
 from plait.store import keys
 from plait.store.api import (
     FENCE_OPS,

@@ -23,10 +23,7 @@ from plait.cluster.files import of_store
 from plait.intent import Intent, IntentError, NotFound
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.lookup.uses import uses_of
-from plait.model.dns_names import names_of_port
-from plait.model.docker import DockerNetwork
-from plait.model.entities import Port
-from plait.model.grants import (
+from plait.model.cluster.grants import (
     CONFINES,
     Grant,
     NetworkGrant,
@@ -35,9 +32,12 @@ from plait.model.grants import (
     merged,
     published_entries,
 )
-from plait.model.membership import Admission, ClusterSettings, enforces_roles
-from plait.model.mesh import Encryption
-from plait.model.policy import CLOSED, IMPLICIT
+from plait.model.cluster.membership import Admission, ClusterSettings, enforces_roles
+from plait.model.engines.docker import DockerNetwork
+from plait.model.entities import Port
+from plait.model.networks.dns_names import names_of_port
+from plait.model.security.policy import CLOSED, IMPLICIT
+from plait.model.underlay.mesh import Encryption
 from plait.store import keys, screened
 from plait.store.api import Delete, Store, Write
 from plait.store.reads import read_below

@@ -16,9 +16,9 @@ from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import decoded, placed_grants
 from plait.cluster.etcd.key_ranges import HIDDEN, METADATA, ROUTES, spans_hidden
 from plait.intent.errors import NotGranted
-from plait.model.applications import Application
-from plait.model.container_records import ContainerRecord
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
+from plait.model.compose.applications import Application
+from plait.model.engines.container_records import ContainerRecord
 from plait.store import keys
 from plait.store.api import FENCE_OPS, MAX_COMMIT_OPS, Item, Reader, Snapshot
 

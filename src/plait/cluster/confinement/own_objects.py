@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from plait.cluster.confinement.commit import Commit
 from plait.cluster.confinement.rights import decoded, trusted_dockers
 from plait.intent.lookup.names import network_of_port
-from plait.model.dns_names import names_of_port
-from plait.model.docker import DockerNetwork
+from plait.model.cluster.membership import ClusterSettings
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Host, Network, Port
-from plait.model.external import HostSnatAddresses, Publication
-from plait.model.membership import ClusterSettings
-from plait.model.mesh import MeshHost
-from plait.model.policy import PERSONAL, Group, Rule
+from plait.model.networks.dns_names import names_of_port
+from plait.model.routing.external import HostSnatAddresses, Publication
+from plait.model.security.policy import PERSONAL, Group, Rule
 from plait.model.services import Backend, Service
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys, relations
 
 CONTAINER_FIELDS = frozenset(

@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from plait.cluster.confinement.reading import Reading
 from plait.model import checks
-from plait.model.applications import Application
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement, Grant, NetworkGrant, is_among, joined
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
-from plait.model.domains import is_public
+from plait.model.compose.applications import Application
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, LiveHost, Network, Port, ReachMode
-from plait.model.grants import Confinement, Grant, NetworkGrant, is_among, joined
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost
-from plait.model.policy import CLOSED, PERSONAL, Group
-from plait.model.restrictions import Selector
+from plait.model.security.domains import is_public
+from plait.model.security.policy import CLOSED, PERSONAL, Group
+from plait.model.security.restrictions import Selector
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
 

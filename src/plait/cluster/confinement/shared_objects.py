@@ -12,11 +12,11 @@ from plait.cluster.confinement.commit import Commit
 from plait.cluster.confinement.rights import decoded
 from plait.intent.services import merging, service_spec
 from plait.intent.services.declarations import is_declared
-from plait.model.applications import Application
+from plait.model.cluster.grants import is_among, published_entries
+from plait.model.compose.applications import Application
+from plait.model.compose.service_data import ServiceData
 from plait.model.entities import Network, Port
-from plait.model.external import Publication
-from plait.model.grants import is_among, published_entries
-from plait.model.service_data import ServiceData
+from plait.model.routing.external import Publication
 from plait.model.services import Backend, BackendHealth, Declaration, DeclaredPublication, Service
 from plait.store import keys, relations
 

@@ -24,15 +24,15 @@ from plait.intent.label_objects import end_unused
 from plait.intent.lookup.known_hosts import older_agents
 from plait.migrations.restrictions import migrate
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.membership import Admission
+from plait.runtime.tasks import until_one_ends
 from plait.store import keys
 from plait.store.api import Conflict, Put, Store, StoreError, StoreUnavailable
 from plait.store.follow import Changes, Full, follow
 from plait.store.frozen import UnlessFrozen
 from plait.store.reads import read_all, read_object
 from plait.store.screened import author_of, confinements_in
-from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.manager")
 

@@ -20,12 +20,12 @@ from plait.cluster.machine.addresses import Addresses
 from plait.cluster.membership import ANY_ADDRESS, OWN_DATA, USUAL_PORT, EtcdSettings
 from plait.cluster.services import MachineError
 from plait.model.messages import socket_text
-from plait.net import programs
+from plait.net.processes import programs
+from plait.runtime.tasks import closed_after
 from plait.store.api import StoreError
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
-from plait.tasks import closed_after
 
 _DEBIANS_DATA = Path("/var/lib/etcd/plait")
 PACKAGED = Path("/usr/lib/plait/etcd")

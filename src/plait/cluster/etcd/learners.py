@@ -11,7 +11,7 @@ import structlog
 
 from plait.cluster.admission import admission
 from plait.cluster.etcd.reconciling import keep_reconciled
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.etcd.admin import EtcdAdmin, Member

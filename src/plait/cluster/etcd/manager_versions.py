@@ -1,8 +1,8 @@
 """Bound users and narrowed roles need version 0.6.0 on all managers, because each one writes them."""
 
 from plait.intent.lookup.known_hosts import older_agents
+from plait.model.cluster.membership import Admission
 from plait.model.entities import LiveHost
-from plait.model.membership import Admission
 from plait.store import keys, screened
 from plait.store.api import Reader
 from plait.store.reads import read_all, readable

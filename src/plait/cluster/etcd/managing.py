@@ -22,12 +22,12 @@ from plait.cluster.membership import OWN_DATA
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
-from plait.model.mesh import endpoint
-from plait.net.netlink import device_with_address
+from plait.model.underlay.mesh import endpoint
+from plait.net.ip.netlink import device_with_address
+from plait.runtime.tasks import closed_after
 from plait.store.api import Store, StoreDenied, StoreError, StoreUnavailable
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 T = TypeVar("T")
 

@@ -15,7 +15,8 @@ from plait.cluster import options
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.cluster.membership import OWN_PORT
-from plait.net import namespaces, nftables
+from plait.net.devices import namespaces
+from plait.net.netfilter import nftables
 
 log = structlog.get_logger("plait.manager")
 

@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import structlog
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
 

@@ -19,7 +19,7 @@ from plait.cluster.etcd.key_ranges import (
     own_folders,
 )
 from plait.cluster.pki import certificates
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
 from plait.store import keys
 from plait.store.etcd.admin import Range
 from plait.store.limits import after_prefix

@@ -12,15 +12,15 @@ import structlog
 
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
-from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import ProblemReport
+from plait.model.health import fault_kinds
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.etcd.admin import EtcdAdmin
 from plait.store.etcd.client import Tls
 from plait.store.etcd.condition import CROWDED, NEARLY_FULL, Database
-from plait.tasks import closed_after
 
 log = structlog.get_logger("plait.manager")
 

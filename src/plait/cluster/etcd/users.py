@@ -18,13 +18,13 @@ import structlog
 from plait.cluster.etcd import roles
 from plait.cluster.etcd.reconciling import keep_reconciled
 from plait.cluster.pki import certificates
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission, host_of_user
 from plait.model.codec import decode, encode
 from plait.model.entities import ProblemReport
-from plait.model.membership import Admission, host_of_user
-from plait.net import programs
-from plait.net.threads import to_its_end
+from plait.model.health import fault_kinds
+from plait.net.processes import programs
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Item, Put, Store, StoreError
 from plait.store.etcd.admin import EtcdAdmin

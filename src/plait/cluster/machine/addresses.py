@@ -14,10 +14,11 @@ import msgspec
 from plait.cluster import options
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
-from plait.model.mesh import MOST_ADDRESSES
-from plait.net import links, own_addresses
-from plait.net.netlink import device_with_address
-from plait.net.source_address import ANY_HOST, source_towards
+from plait.model.underlay.mesh import MOST_ADDRESSES
+from plait.net.devices import links
+from plait.net.ip import own_addresses
+from plait.net.ip.netlink import device_with_address
+from plait.net.ip.source_address import ANY_HOST, source_towards
 
 _ADVERTISED, _UNDERLAY = "advertised_addresses", "underlay_address"
 

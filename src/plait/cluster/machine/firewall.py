@@ -17,9 +17,9 @@ import msgspec
 from plait.cluster.files import write
 from plait.cluster.steps import Say
 from plait.model import formats
-from plait.net import programs
 from plait.net.firewall import listing
 from plait.net.firewall.openings import Change, Command, Needs, Opening, blocks, by_ufw, commands
+from plait.net.processes import programs
 
 _TIMEOUT_S = 60
 

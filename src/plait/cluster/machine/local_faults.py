@@ -129,7 +129,7 @@ def _inodes(folder: Path) -> dict[Path, int]:
 
 
 def _is_local(address: str) -> bool:
-    from plait.net.netlink import device_with_address
+    from plait.net.ip.netlink import device_with_address
 
     try:
         return device_with_address(address) is not None

@@ -6,15 +6,15 @@ A new address alone is DHCP's work, and new hardware alone is a repair or a rest
 from contextlib import suppress
 from pathlib import Path
 
-from plait.net.netlink import device_with_address
+from plait.net.ip.netlink import device_with_address
 
 _FILE = "pki/machine"
 
 
 def record(folder: Path, address: str) -> None:
     """Record this machine, if it has `address`. Raises OSError."""
-    from plait.net import links
-    from plait.net.files import read_secret, replace_file
+    from plait.net.devices import links
+    from plait.net.disk.files import read_secret, replace_file
 
     if (device := device_with_address(address)) is not None:
         content = f"{address},{links.mac(device)},{_dmi_id()}".encode()
@@ -27,7 +27,7 @@ def original(folder: Path) -> str | None:
     with suppress(OSError, ValueError):
         address, mac, dmi_id = (folder / _FILE).read_text().split(",")
         if device_with_address(address) is None:
-            from plait.net import links  # Every command calls this function, and few get here.
+            from plait.net.devices import links  # Every command calls this function, and few get here.
 
             if (dmi_id and _dmi_id() not in ("", dmi_id)) or (mac and mac not in links.macs()):
                 return address

@@ -20,8 +20,8 @@ from plait.cluster.files import Files, write
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Say
+from plait.model.cluster.membership import Admission, ClusterSettings
 from plait.model.codec import decode, encode
-from plait.model.membership import Admission, ClusterSettings
 from plait.store import keys
 from plait.store.api import Conflict, KeyAt, Put, StoreUnavailable
 

@@ -30,10 +30,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.pki import ca_bundles, certificates
-from plait.input_file import load_key_pair, read_pem
-from plait.model import fault_kinds
-from plait.model.faults import Fault
-from plait.model.pool import HOST_FOLDER
+from plait.model.cluster.pool import HOST_FOLDER
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.runtime.input_file import load_key_pair, read_pem
 from plait.store.url import tls_files
 
 _RENEW = "'plait cluster renew', and check that plait-renew.timer runs"

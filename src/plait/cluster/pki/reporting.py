@@ -14,7 +14,7 @@ from pathlib import Path
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Problem, ProblemReport
-from plait.net.files import replace_file
+from plait.net.disk.files import replace_file
 from plait.store import keys
 from plait.store.api import LeaseLost, Put, Store, StoreDenied, StoreError
 from plait.store.lease import LeaseKeeper

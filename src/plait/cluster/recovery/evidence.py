@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from plait.intent.cluster.acceptance import held_hosts
-from plait.model.copy_age import CopyAge
+from plait.model.cluster.copy_age import CopyAge
 from plait.store import keys
 from plait.store.api import Store
 

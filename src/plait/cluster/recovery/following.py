@@ -14,12 +14,12 @@ from plait.cluster.admission.join_protocol import NotAdmitted
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files
 from plait.cluster.recovery import rivals, terms
-from plait.model.membership import Recovery
-from plait.model.mesh import endpoint
+from plait.model.cluster.membership import Recovery
+from plait.model.underlay.mesh import endpoint
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 
 async def follow_recovery(files: Files) -> None:

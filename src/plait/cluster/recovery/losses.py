@@ -12,10 +12,10 @@ from pathlib import Path
 from plait.cluster.recovery.history import History, history_of, lost_changes
 from plait.cluster.recovery.policy import Policy, digest
 from plait.cluster.recovery.standby import Copy
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Problem, ProblemReport
+from plait.model.health import fault_kinds
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store
 from plait.store.moving.records import commits

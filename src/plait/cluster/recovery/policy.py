@@ -15,8 +15,8 @@ import msgspec
 
 from plait.intent import domain_groups
 from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Port
-from plait.model.external import Publication
-from plait.model.policy import CLOSED, PERSONAL, Group, Rule
+from plait.model.routing.external import Publication
+from plait.model.security.policy import CLOSED, PERSONAL, Group, Rule
 from plait.model.services import Backend
 from plait.store import keys
 from plait.store.kinds import RecordKind, Trait, has_trait, kind_at

@@ -28,8 +28,8 @@ from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.intent.errors import InUse, NotFound
 from plait.model import formats
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.identity import StoreIdentity

@@ -23,16 +23,16 @@ from plait.cluster.recovery.evidence import AskGossip, Evidence
 from plait.cluster.recovery.history import Fork, forks_after
 from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.services import MachineError
+from plait.model.cluster.copy_age import CopyAge, newest_host
+from plait.model.cluster.membership import Admission, ClusterSettings, Recovery
 from plait.model.codec import decode
-from plait.model.copy_age import CopyAge, newest_host
 from plait.model.formats import NewerFormat
-from plait.model.membership import Admission, ClusterSettings, Recovery
-from plait.net.netlink import all_addresses
+from plait.net.ip.netlink import all_addresses
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import StoreDenied, StoreError
 from plait.store.moving.records import OF_JOINED_HOSTS
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 DOUBT_S = 20
 """Gossip may take this long to notice that a host has just died."""

@@ -36,13 +36,13 @@ from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.intent.cluster.mesh import is_another_machine, join_mesh
 from plait.intent.errors import NotGranted, Stale, some
 from plait.model.codec import decode
-from plait.model.docker import DockerNetwork
-from plait.model.mesh import MeshHost
+from plait.model.engines.docker import DockerNetwork
+from plait.model.underlay.mesh import MeshHost
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.open import open_store
 from plait.store.reads import read_object
-from plait.tasks import closed_after
 
 _READS_WITHIN_S = 5.0
 

@@ -21,13 +21,13 @@ from plait.cluster.admission import join_protocol, reaching
 from plait.cluster.admission.join_protocol import Greeting
 from plait.cluster.recovery.history import forks_in
 from plait.cluster.recovery.terms import Term, term_in
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
 from plait.model.entities import ProblemReport
-from plait.model.faults import Fault
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.underlay.mesh import MeshHost
 from plait.reach.gossip.key_ring import KeyRing
 from plait.store import keys
 from plait.store.api import Delete, Put, Store, StoreError

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import msgspec
 
-from plait.input_file import document_text
-from plait.model.copy_age import CopyAge
+from plait.model.cluster.copy_age import CopyAge
+from plait.model.cluster.membership import Recovery
 from plait.model.formats import NewerFormat
-from plait.model.membership import Recovery
-from plait.net.files import write_secret
+from plait.net.disk.files import write_secret
+from plait.runtime.input_file import document_text
 from plait.store import keys
 from plait.store.api import Reader, Snapshot, StoreError
 from plait.store.identity import identity_in

@@ -20,8 +20,8 @@ from plait.cluster.recovery.policy import Policy, digest, policy_of, without_def
 from plait.cluster.recovery.standby import Copies, Copy, Origin
 from plait.model.entities import Problem
 from plait.model.formats import NewerFormat
-from plait.net.threads import to_its_end
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Committed, Compacted, Put, Revision, Snapshot, Store, StoreDenied, StoreError
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from plait.cluster.pki import certificates
+from plait.model.cluster.membership import ClusterSettings, Recovery
 from plait.model.codec import decode
-from plait.model.membership import ClusterSettings, Recovery
 from plait.store import keys
 
 

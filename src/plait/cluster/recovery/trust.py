@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from plait.cluster.admission.join_protocol import NotAdmitted
 from plait.cluster.recovery.standby import Copy
 from plait.cluster.services import MachineError
-from plait.model.membership import Admission, Recovery
+from plait.model.cluster.membership import Admission, Recovery
 
 
 def confined_source(members: Sequence[Admission], copy: Copy, host: str) -> str:

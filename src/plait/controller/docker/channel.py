@@ -14,9 +14,9 @@ from typing import Any, TypeVar, get_type_hints
 
 import msgspec
 
-from plait.net.links import LinkUnusable
-from plait.net.stream import cut
-from plait.net.unix_http import MAX_BODY_BYTES, HttpError
+from plait.net.devices.links import LinkUnusable
+from plait.net.http.unix_http import MAX_BODY_BYTES, HttpError
+from plait.net.transport.stream import cut
 
 T = TypeVar("T")
 Handlers = Mapping[str, Callable[..., Awaitable[object]]]

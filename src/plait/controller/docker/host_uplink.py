@@ -28,15 +28,16 @@ from plait.agent.host_uplink.orders import Order, Report
 from plait.agent.host_uplink.ports import HeldPorts, Refusal
 from plait.controller.docker.channel import Channel, Handlers, is_unknown_call
 from plait.controller.listener import HostConnections
-from plait.model import checks, fault_kinds, formats
+from plait.model import checks, formats
 from plait.model.checks import Invalid
-from plait.model.docker import GATEWAY_BRIDGE
+from plait.model.engines.docker import GATEWAY_BRIDGE
 from plait.model.entities import MAX_UDP_PORT
-from plait.model.faults import Fault
-from plait.model.host_uplink import Listener, version_of
-from plait.net.files import write_secret
-from plait.net.threads import to_its_end
-from plait.tasks import until_one_ends
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import Listener, version_of
+from plait.net.disk.files import write_secret
+from plait.runtime.tasks import until_one_ends
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.uplink")
 

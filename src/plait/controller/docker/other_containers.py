@@ -12,11 +12,11 @@ from pathlib import Path
 import structlog
 
 from plait.cluster.docker import keeps_resolver
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import nftables
-from plait.net.dockerd import DAEMON_JSON
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.net.devices.namespaces import NamespaceUnusable
+from plait.net.docker.dockerd import DAEMON_JSON
 from plait.net.host_uplink import docker_dns
-from plait.net.namespaces import NamespaceUnusable
+from plait.net.netfilter import nftables
 
 log = structlog.get_logger("plait.docker")
 

@@ -26,20 +26,20 @@ from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE, PortBinding
 from plait.migrations import gateway_bridge
-from plait.model.docker import is_sandbox
+from plait.model.engines.docker import is_sandbox
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.isolation import seal
+from plait.net.devices.links import LinkUnusable, Reached
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.engine import DockerEngine
-from plait.net.host_links import HostLinks
-from plait.net.http_server import HttpResponse
-from plait.net.isolation import seal
-from plait.net.links import LinkUnusable, Reached
-from plait.net.notify import Notifier
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
-from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
-from plait.net.unix_http import HttpError, serving
-from plait.retry import Reconnect
-from plait.tasks import closed_after
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import HttpError, serving
+from plait.net.ovs.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.processes.notify import Notifier
+from plait.net.transport.stream import TlsFiles, Unreachable, dial, notice_silence
+from plait.runtime.retry import Reconnect
+from plait.runtime.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import Replica
 

@@ -16,12 +16,12 @@ from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
 from plait.intent import IntentError
-from plait.model.container_records import DOCKER
+from plait.model.engines.container_records import DOCKER
 from plait.model.messages import Message
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.links import Reached
 from plait.net.docker.containers import ListedContainer
-from plait.net.host_links import HostLinks
-from plait.net.links import Reached
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")

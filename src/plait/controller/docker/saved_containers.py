@@ -6,10 +6,10 @@ from pathlib import Path
 import msgspec
 
 from plait.docker.containers.roster import sandbox_owner
-from plait.net import dockerd
+from plait.net.docker import dockerd
 from plait.net.docker.containers import ListedContainer
+from plait.net.docker.dockerd import DAEMON_JSON
 from plait.net.docker.saved import read_saved
-from plait.net.dockerd import DAEMON_JSON
 
 
 def saved_container(sandbox: str) -> ListedContainer | None:

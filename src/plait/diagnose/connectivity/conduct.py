@@ -27,7 +27,8 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.physical_networks import find_host_uplink, load_external, refuse_host_uplink
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.connectivity import (
+from plait.model.entities import LiveHost, TransportChoice
+from plait.model.health.connectivity import (
     LEASE_S,
     MAX_HOSTS,
     Report,
@@ -36,10 +37,9 @@ from plait.model.connectivity import (
     Stage,
     project_of,
 )
-from plait.model.entities import LiveHost, TransportChoice
-from plait.model.external import RouterGateway
-from plait.model.routers import Router
-from plait.model.segments import physical_of
+from plait.model.networks.segments import physical_of
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router
 from plait.store import keys
 from plait.store.api import (
     Committed,

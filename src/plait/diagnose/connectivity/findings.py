@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from plait.diagnose.connectivity.conduct import ConnectivityRun
 from plait.intent.errors import some
-from plait.model.connectivity import Check, Outcome, Result
 from plait.model.entities import TransportChoice
+from plait.model.health.connectivity import Check, Outcome, Result
 from plait.model.messages import first_of
 
 _PAIRS_SHOWN = 6

@@ -8,7 +8,7 @@ from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup import names
 from plait.intent.policy.labels import other_side_text, ports_text
 from plait.intent.ports.port_status import state_of
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
 from plait.model.entities import (
     Entity,
     Health,
@@ -19,8 +19,9 @@ from plait.model.entities import (
     PortStatus,
     Subnet,
 )
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import (
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.security.policy import (
     CLOSED,
     IMPLICIT,
     PERSONAL,
@@ -30,7 +31,6 @@ from plait.model.policy import (
     Rule,
     kind_of_group,
 )
-from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.identity import HeldHost

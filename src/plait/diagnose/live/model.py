@@ -16,10 +16,10 @@ from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.live.describe import describe
 from plait.diagnose.live.summaries import CORE_SUMMARIES, RecordLens, Summary, kind_of, visible
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
+from plait.model.cluster.reachability import HostReachability
 from plait.model.codec import decode
 from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost, PortAnnex
-from plait.model.grants import Confinement
-from plait.model.reachability import HostReachability
 from plait.store import keys, screened
 from plait.store.api import Change
 from plait.store.identity import HeldHost

@@ -10,10 +10,10 @@ import msgspec
 
 from plait.intent.lookup import names
 from plait.intent.ports.port_status import not_ready
+from plait.model.cluster.reachability import HostReachability
 from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
-from plait.model.policy import Group
-from plait.model.qos import Qos
-from plait.model.reachability import HostReachability
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import Group
 from plait.store import keys
 
 HostCondition = Literal["ok", "degraded", "held", "dead"]

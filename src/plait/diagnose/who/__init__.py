@@ -17,10 +17,10 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
-from plait.model.docker import unfiltered_note
+from plait.model.engines.docker import unfiltered_note
 from plait.model.entities import Health, Network, Port
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable

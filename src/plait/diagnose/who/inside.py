@@ -15,9 +15,9 @@ from plait.diagnose.border_paths import is_foreign
 from plait.diagnose.connection import ConnectionCheck
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
-from plait.model.policy import Protocol, Rule
-from plait.model.topology import Span, span
-from plait.model.verdict import ECHO_REQUEST, MAX_NUMBER, Attempt, Judgement
+from plait.model.routing.topology import Span, span
+from plait.model.security.policy import Protocol, Rule
+from plait.model.security.verdict import ECHO_REQUEST, MAX_NUMBER, Attempt, Judgement
 
 ALL_PORTS = (0, MAX_NUMBER)
 _USUAL = (Protocol.TCP, Protocol.UDP, Protocol.SCTP, Protocol.ICMP)

@@ -16,11 +16,11 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress, HostSnatAddresses
-from plait.model.host_uplink import covers
-from plait.model.policy import Protocol
-from plait.model.topology import span
-from plait.model.verdict import Attempt, Judgement
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses
+from plait.model.routing.host_uplink import covers
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import Attempt, Judgement
 from plait.model.view.routed_subnets import is_routed_by
 from plait.store import keys, screened
 from plait.store.api import Store

@@ -32,7 +32,7 @@ from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Adoption, LocatedSource
 from plait.frontends.engines import labels, options
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, NetworkDefinition, plait_name
+from plait.model.engines.docker import BRIDGE, NetworkDefinition, plait_name
 from plait.model.messages import Message
 from plait.store.api import Store
 

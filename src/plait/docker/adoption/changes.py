@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from plait.docker.adoption.facts import ClusterNetwork
 from plait.frontends.engines import options
 from plait.model.checks import Invalid
-from plait.model.docker import AddressPool, NetworkDefinition
-from plait.model.topology import span
+from plait.model.engines.docker import AddressPool, NetworkDefinition
+from plait.model.routing.topology import span
 
 _OF_COMPOSE = "com.docker.compose."
 _IPV4, _IPV6 = options.ENABLE_IPV4, options.ENABLE_IPV6

@@ -14,9 +14,9 @@ from plait.docker.adoption.records import Adoption
 from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels, options
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, INTERFACE_NAME, NetworkDefinition
+from plait.model.engines.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, INTERFACE_NAME, NetworkDefinition
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 

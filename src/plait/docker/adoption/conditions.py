@@ -23,11 +23,11 @@ from plait.docker.adoption.records import (
     Inspections,
     LocatedSource,
 )
-from plait.model import fault_kinds
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.tasks import until_tick_s, wait_at_most
+from plait.runtime.tasks import until_tick_s, wait_at_most
 
 _FILES_EVERY_S = 2.0
 """A deployment that changes only a network causes no event in Docker."""

@@ -2,8 +2,8 @@
 
 from plait.docker.adoption.plan import Plan
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import Network
-from plait.model.grants import Confinement
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_object, read_objects

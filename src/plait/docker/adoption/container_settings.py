@@ -18,14 +18,14 @@ from plait.docker.adoption.plan import Finding, Plan, Risk
 from plait.docker.driver.protocol import HONOURS_NAMES
 from plait.frontends.engines.labels import ROUTES
 from plait.model.checks import Invalid
-from plait.model.docker import DRIVER, NetworkDefinition
-from plait.model.host_address import RESOLVERS
+from plait.model.engines.docker import DRIVER, NetworkDefinition
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.networks.host_address import RESOLVERS
+from plait.model.routing.topology import span
+from plait.net.devices.inventory import Inventory
 from plait.net.docker.containers import Container
 from plait.net.firewall.matches import Packet, outcomes
 from plait.net.firewall.mentions import names_device, with_sets
-from plait.net.inventory import Inventory
 
 _REUSES_NAMES = 28
 """From this version on, Docker gives an interface the lowest free number."""

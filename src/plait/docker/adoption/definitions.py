@@ -20,12 +20,13 @@ from msgspec.structs import replace
 from plait.agent.replica.records import ReplicaRecords
 from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import Adoption, Adoptions, LocatedSource, ProjectSource
-from plait.model import fault_kinds
-from plait.model.docker import MOVED_NOTES, MovedProject, NetworkDefinition
-from plait.model.faults import Fault
-from plait.net import dockerd, foreign_files
+from plait.model.engines.docker import MOVED_NOTES, MovedProject, NetworkDefinition
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.net.containers import foreign_files
+from plait.net.docker import dockerd
 from plait.net.docker.containers import Container
-from plait.net.threads import to_its_end
+from plait.runtime.threads import to_its_end
 
 _NOTES = "source of adopted network"
 _ENV_FILES = "com.docker.compose.project.environment_file"

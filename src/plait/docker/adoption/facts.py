@@ -19,19 +19,20 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.additions import read_additions
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DockerNetwork, NetworkDefinition
+from plait.model.engines.docker import BRIDGE, DockerNetwork, NetworkDefinition
 from plait.model.entities import EngineSettings, Network, Port, Subnet
-from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
-from plait.net import dockerd, inventory, links, namespaces
+from plait.model.routing.host_uplink import DEVICE
+from plait.net.devices import inventory, links, namespaces
+from plait.net.devices.inventory import Inventory
+from plait.net.devices.namespaces import NamespaceUnusable, output
+from plait.net.docker import dockerd
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.selection import agents_engine
 from plait.net.docker.settings import settings_of
 from plait.net.host_uplink import link
-from plait.net.inventory import Inventory
-from plait.net.namespaces import NamespaceUnusable, output
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_below

@@ -13,11 +13,11 @@ from pathlib import Path
 from plait.docker.adoption.records import ProjectSource
 from plait.docker.compose import env_file
 from plait.docker.compose.client import OVERRIDE, RESET
-from plait.input_file import document_text, read_bytes
 from plait.manifest.text.nodes import Misstated, Node, YamlParser
 from plait.model.checks import Invalid
-from plait.model.docker import OVERRIDE_FILE
-from plait.net import foreign_files
+from plait.model.engines.docker import OVERRIDE_FILE
+from plait.net.containers import foreign_files
+from plait.runtime.input_file import document_text, read_bytes
 
 _NOTHING = Node(None, 0)
 _VARIABLE = re.compile(r"\$\$|\$\{?([A-Za-z_][A-Za-z0-9_]*)")

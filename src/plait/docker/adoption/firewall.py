@@ -11,10 +11,10 @@ from plait.docker.adoption.facts import Kernel, Server
 from plait.docker.adoption.plan import Finding, Plan, Risk
 from plait.frontends.engines import options
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
-from plait.model.host_uplink import DEVICE, EVERY_ADDRESS, SUBNETS, version_of
+from plait.model.engines.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.routing.host_uplink import DEVICE, EVERY_ADDRESS, SUBNETS, version_of
+from plait.model.routing.topology import span
 from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall import listing, moves
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed

@@ -10,10 +10,11 @@ from collections.abc import Collection, Iterator
 from plait.docker.adoption.checks import bindings
 from plait.docker.adoption.facts import Server
 from plait.docker.adoption.plan import Finding, Risk
-from plait.model.docker import BRIDGE
-from plait.model.host_uplink import version_of
+from plait.model.engines.docker import BRIDGE
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.routing.host_uplink import version_of
+from plait.model.routing.topology import span
+from plait.net.devices.inventory import Inventory
 from plait.net.firewall import docker_rules
 from plait.net.firewall.forward_rules import is_dockers
 from plait.net.firewall.listing import Table, filters
@@ -21,7 +22,6 @@ from plait.net.firewall.matches import DROP, Packet, without_comments
 from plait.net.firewall.mentions import TO_GROUP, Names, TableSearch, names_device
 from plait.net.firewall.moves import Subnet, has_dockers_rules, is_translated
 from plait.net.firewall.rules import decisions
-from plait.net.inventory import Inventory
 
 _WITHOUT_NAME = "make it independent of the bridge"
 

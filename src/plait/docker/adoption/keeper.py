@@ -41,9 +41,8 @@ from plait.frontends.engines.provisioning import ProvisionedNetwork, SubnetReque
 from plait.frontends.plugging import read_call
 from plait.intent import Intent, IntentError, Taken
 from plait.intent.commit import spares
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.engines.docker import (
     DRIVER,
     IMAGE_NOTES,
     MOVED_NOTES,
@@ -53,16 +52,17 @@ from plait.model.docker import (
     NetworkDefinition,
 )
 from plait.model.entities import Endpoint, Port
-from plait.model.faults import Fault
-from plait.model.topology import span
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.topology import span
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
-from plait.net.unix_http import HttpError
-from plait.retry import Retry
+from plait.net.http.unix_http import HttpError
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import StoreError
-from plait.tasks import wait_at_most
 
 if TYPE_CHECKING:
     from plait.docker.adoption.conditions import Conditions

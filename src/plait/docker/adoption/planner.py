@@ -19,7 +19,7 @@ from plait.docker.adoption.records import Adoption, Swap
 from plait.frontends.engines import options
 from plait.frontends.engines.provisioning import choose_prefix
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.engines.docker import (
     BRIDGE,
     COMPOSE_HASH,
     COMPOSE_PROJECT,
@@ -30,9 +30,9 @@ from plait.model.docker import (
     plait_name,
 )
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.host_uplink import EVERY_ADDRESS
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.routing.host_uplink import EVERY_ADDRESS
+from plait.model.routing.topology import span
 
 _OWNERSHIP = (COMPOSE_PROJECT, COMPOSE_HASH)
 """The labels by which Compose removes or replaces a network."""

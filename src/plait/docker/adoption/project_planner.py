@@ -14,15 +14,15 @@ from plait.docker.adoption.records import Adoption, Swap
 from plait.frontends.engines import options
 from plait.frontends.engines.labels import is_ours
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.engines.docker import (
     BRIDGE,
     NetworkDefinition,
     plait_name,
 )
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.host_uplink import EVERY_ADDRESS
 from plait.model.messages import Message
-from plait.model.topology import span
+from plait.model.routing.host_uplink import EVERY_ADDRESS
+from plait.model.routing.topology import span
 
 _RENAME = "give it a new name in the files of all hosts"
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from plait.model.docker import DRIVER, MovedProject, NetworkDefinition
+from plait.model.engines.docker import DRIVER, MovedProject, NetworkDefinition
 
 if TYPE_CHECKING:
     from plait.agent.replica.records import ReplicaRecords

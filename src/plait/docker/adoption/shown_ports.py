@@ -17,9 +17,9 @@ from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import refusals
 from plait.frontends.engines import options
 from plait.frontends.engines.labels import TRAEFIK
-from plait.model import traefik
 from plait.model.checks import Invalid
-from plait.model.docker import NetworkDefinition
+from plait.model.engines import traefik
+from plait.model.engines.docker import NetworkDefinition
 from plait.model.messages import Message, remedy_of
 from plait.net.docker.containers import Container
 

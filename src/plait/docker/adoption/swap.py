@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from plait.docker.adoption.members import inspect_member, inspect_members, keep_id, member_of
 from plait.docker.adoption.records import Member, Swap
 from plait.docker.driver.networks import DockerNetworks
-from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
-from plait.model.topology import span
+from plait.model.engines.docker import DRIVER, AddressPool, NetworkDefinition
+from plait.model.routing.topology import span
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import ContainerError, DockerEngine
 from plait.net.docker.networks import GAP, PresentNetwork
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 
 _ATTEMPTS = 3
 """Containers may start and stop meanwhile."""

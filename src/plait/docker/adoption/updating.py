@@ -12,7 +12,7 @@ from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import FilesRead, LocatedSource
 from plait.docker.compose.client import Network, find_compose
 from plait.model.checks import Invalid
-from plait.model.docker import NetworkDefinition
+from plait.model.engines.docker import NetworkDefinition
 
 
 class InFiles(NamedTuple):

@@ -13,11 +13,11 @@ from plait.intent import Intent, NotFound, domain_groups
 from plait.intent.cluster.docker import docked_networks
 from plait.intent.lookup.additions import read_additions
 from plait.intent.restrictions import NamedRestrictions
-from plait.model.docker import is_of_docker, plait_name
+from plait.model.engines.docker import is_of_docker, plait_name
 from plait.model.entities import EngineSettings, Port
-from plait.model.policy import CLOSED, Group
-from plait.model.restrictions import names_in
-from plait.model.topology import span
+from plait.model.routing.topology import span
+from plait.model.security.policy import CLOSED, Group
+from plait.model.security.restrictions import names_in
 from plait.store import keys
 from plait.store.reads import read_below
 

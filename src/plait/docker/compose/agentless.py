@@ -21,15 +21,15 @@ from plait.docker.compose.override import OverrideFile, Resolver, host_lines, ov
 from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan
 from plait.frontends.engines import options
-from plait.model import host_uplink
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.engines.docker import (
     BRIDGE,
     DRIVER,
     AddressPool,
     plait_name,
 )
 from plait.model.messages import Message
+from plait.model.routing import host_uplink
 from plait.net.docker.containers import Container
 
 _WITHOUT_GATEWAY = "# This host is not the gateway, because its firewall had rules for the project's bridges."

@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 
 from plait.docker.compose.known_keys import unknown_parts
-from plait.model.applications import HOOK
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
-from plait.model.service_data import is_data
-from plait.net import programs
+from plait.model.compose.applications import HOOK
+from plait.model.compose.service_data import is_data
+from plait.model.engines.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
+from plait.net.processes import programs
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""

@@ -4,11 +4,11 @@ import os
 import time
 
 from plait.docker.compose.client import Config
-from plait.model.applications import DataContents
-from plait.net import dockerd
+from plait.model.compose.applications import DataContents
+from plait.net.disk.folders import REMOTE_TYPES, contents_at
+from plait.net.docker import dockerd
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.objects import Volume
-from plait.net.folders import REMOTE_TYPES, contents_at
 
 
 async def read_contents(config: Config, location: str, engine: DockerEngine) -> DataContents | None:

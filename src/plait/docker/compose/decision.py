@@ -28,16 +28,16 @@ from plait.docker.compose.placing import Placement, mode_of
 from plait.docker.compose.request import Choice, Request
 from plait.docker.compose.switches import Switch
 from plait.frontends.engines import options
-from plait.model.applications import Application, Mode
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.compose.applications import Application, Mode
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.docker import (
     BRIDGE,
     COMPOSE_HASH,
     DRIVER,
     OVERRIDE_FILE,
     plait_name,
 )
-from plait.model.service_data import ServiceData
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

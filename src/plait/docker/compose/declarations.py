@@ -8,10 +8,10 @@ from posixpath import normpath
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.request import Request
 from plait.manifest.text.yaml_text import to_yaml
-from plait.model.applications import Application, DataMount
+from plait.model.compose.applications import Application, DataMount
+from plait.model.compose.volume_files import MountInFiles, VolumeFacts
+from plait.model.compose.volumes import NO_DATA
 from plait.model.messages import Message
-from plait.model.volume_files import MountInFiles, VolumeFacts
-from plait.model.volumes import NO_DATA
 
 _SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
 

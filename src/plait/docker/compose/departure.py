@@ -16,10 +16,10 @@ from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running
 from plait.docker.compose.findings import option
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Application, DataMount, Machine, Mode, WatchedFiles
+from plait.model.compose.applications import Application, DataMount, Machine, Mode, WatchedFiles
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.watched_files import with_watched
 from plait.model.messages import Message
-from plait.model.service_data import ServiceData
-from plait.model.watched_files import with_watched
 
 
 class Departure(NamedTuple):

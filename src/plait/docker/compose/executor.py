@@ -22,7 +22,7 @@ from plait.docker.compose.reading import Clients
 from plait.docker.compose.steps import Step
 from plait.intent import Intent, IntentError, NotFound
 from plait.model.checks import Invalid
-from plait.model.docker import plait_name
+from plait.model.engines.docker import plait_name
 from plait.net.docker.engine import DockerEngine
 from plait.store.api import StoreError
 

@@ -12,14 +12,14 @@ from plait.docker.adoption.records import HostState
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.folder import FolderState
 from plait.intent.policy.connections import Connection
-from plait.model.applications import Application, DataContents, DataMount, Machine, WatchedFiles
-from plait.model.docker import MACHINE_NETWORK
+from plait.model.cluster.membership import Admission
+from plait.model.compose.applications import Application, DataContents, DataMount, Machine, WatchedFiles
+from plait.model.compose.service_data import is_data, source_name
+from plait.model.compose.volumes import volume_name
+from plait.model.compose.watched_files import Disk, known_on
+from plait.model.engines.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.membership import Admission
-from plait.model.policy import Group
-from plait.model.service_data import is_data, source_name
-from plait.model.volumes import volume_name
-from plait.model.watched_files import Disk, known_on
+from plait.model.security.policy import Group
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image

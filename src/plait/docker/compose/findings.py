@@ -11,9 +11,9 @@ from typing import NamedTuple
 from plait.docker.compose.facts import Project
 from plait.docker.compose.request import Choice, Request
 from plait.model.checks import Invalid
+from plait.model.compose.service_data import GUIDE
+from plait.model.compose.volumes import NO_DATA
 from plait.model.messages import Message
-from plait.model.service_data import GUIDE
-from plait.model.volumes import NO_DATA
 
 
 class Finding(NamedTuple):

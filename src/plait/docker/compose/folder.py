@@ -22,11 +22,11 @@ from typing import NamedTuple
 from plait.docker.compose import env_file
 from plait.docker.compose.client import Compose
 from plait.docker.compose.sources import ask_sources
-from plait.input_file import read_bytes
 from plait.model import formats
 from plait.model.checks import Invalid
-from plait.model.docker import OVERRIDE_FILE
-from plait.net.files import replace_file
+from plait.model.engines.docker import OVERRIDE_FILE
+from plait.net.disk.files import replace_file
+from plait.runtime.input_file import read_bytes
 
 _HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
 _FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "

@@ -10,13 +10,13 @@ from plait.docker.compose.client import Config
 from plait.frontends.engines import labels
 from plait.frontends.engines.backends import service_names
 from plait.intent.domain_groups import group_name
-from plait.model import traefik
-from plait.model.applications import Application
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Grant, joined, published_entries
+from plait.model.cluster.membership import Admission
+from plait.model.compose.applications import Application
+from plait.model.compose.service_data import GUIDE, ServiceData
+from plait.model.engines import traefik
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.grants import Grant, joined, published_entries
-from plait.model.membership import Admission
-from plait.model.service_data import GUIDE, ServiceData
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_object

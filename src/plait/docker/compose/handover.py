@@ -1,7 +1,7 @@
 """The data guard of a move. Pure.
 
-Every writable mount is data, unless it is declared as none. `model/volumes.py` finds those whose current data
-another machine holds. For each of them, a service starts here only
+Every writable mount is data, unless it is declared as none. `compose/volumes.py` finds those whose current
+data another machine holds. For each of them, a service starts here only
 
 - if the mount needs no copy: it is remote, or it was empty when its service stopped, or
 - if the files here are proven equal, and their service has stopped or none has changed them, or
@@ -22,11 +22,11 @@ from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project
 from plait.docker.compose.findings import Finding, option
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Application, DataContents, DataCopy, DataMount, Machine
+from plait.model.compose.applications import Application, DataContents, DataCopy, DataMount, Machine
+from plait.model.compose.service_data import GUIDE, ServiceData
+from plait.model.compose.volumes import Arrival, Need, arrival
+from plait.model.compose.watched_files import unchanged_digests
 from plait.model.messages import Message
-from plait.model.service_data import GUIDE, ServiceData
-from plait.model.volumes import Arrival, Need, arrival
-from plait.model.watched_files import unchanged_digests
 
 
 class Handover(NamedTuple):

@@ -9,8 +9,8 @@ from plait.docker.compose.client import LAST_PRUNING, Config
 from plait.docker.compose.facts import Project
 from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels
-from plait.model import traefik
 from plait.model.checks import Invalid
+from plait.model.engines import traefik
 from plait.model.messages import Message
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import Image

@@ -8,8 +8,8 @@ import msgspec
 from plait.docker.compose.facts import Project, running
 from plait.docker.compose.placing import mode_of
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Mode
 from plait.model.checks import Invalid
+from plait.model.compose.applications import Mode
 from plait.model.messages import Message
 from plait.net.docker.containers import Container
 

@@ -9,8 +9,8 @@ from plait.frontends.engines.options import GATEWAY
 from plait.frontends.engines.options import read as read_options
 from plait.manifest.text.yaml_text import to_yaml, yaml_scalar
 from plait.model.checks import Invalid
-from plait.model.docker import plait_name
-from plait.model.host_address import RESOLVERS, any_resolver
+from plait.model.engines.docker import plait_name
+from plait.model.networks.host_address import RESOLVERS, any_resolver
 from plait.net.docker.containers import Container
 
 _DRIVER = "plait"

@@ -9,8 +9,8 @@ from plait.docker.compose import grants
 from plait.docker.compose.client import Config, Service
 from plait.docker.compose.request import Choice
 from plait.frontends.engines import labels
-from plait.model.applications import Application, ApplicationService, Mode
-from plait.model.volume_files import VolumeFacts
+from plait.model.compose.applications import Application, ApplicationService, Mode
+from plait.model.compose.volume_files import VolumeFacts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,13 +20,13 @@ from plait.docker.compose.folder import Texts
 from plait.docker.compose.override import host_lines
 from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan, Step
-from plait.model.docker import (
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.docker import (
     BRIDGE,
     COMPOSE_HASH,
     DRIVER,
     NetworkDefinition,
 )
-from plait.model.service_data import ServiceData
 from plait.net.docker.containers import ComposeOrigin, is_job_run
 
 _PULLS_ONCE = ("", "missing", "if_not_present", "never")

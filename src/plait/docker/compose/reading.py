@@ -24,22 +24,22 @@ from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.applications import container_ports, down_hosts
 from plait.intent.restrictions import NamedRestrictions
-from plait.model.applications import Application, hosts_of, running_ports
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.compose.applications import Application, hosts_of, running_ports
+from plait.model.compose.volumes import with_holders
+from plait.model.compose.watched_files import Disk
+from plait.model.engines.docker import (
     DRIVER,
     DockerNetwork,
     plait_name,
 )
-from plait.model.volumes import with_holders
-from plait.model.watched_files import Disk
-from plait.net import folders
+from plait.net.disk import folders
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store import keys
 from plait.store.reads import read_below
 

@@ -19,13 +19,13 @@ from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.frontends.engines import labels
 from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import end_name
-from plait.model.applications import Application
 from plait.model.checks import Invalid
-from plait.model.containers import CONTAINER
-from plait.model.docker import free_group_name
-from plait.model.policy import Group
-from plait.model.qos import Qos
-from plait.model.restrictions import Selector, names_in
+from plait.model.compose.applications import Application
+from plait.model.engines.containers import CONTAINER
+from plait.model.engines.docker import free_group_name
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Selector, names_in
 from plait.model.spelling import rate_text
 
 PASSES_DRIVER_OPTIONS = (2, 27, 1)

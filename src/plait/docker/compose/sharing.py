@@ -11,10 +11,10 @@ from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, services_of
 from plait.docker.compose.findings import Finding, option
 from plait.docker.compose.request import Request
-from plait.model.applications import Application, Mode
+from plait.model.compose.applications import Application, Mode
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.watched_files import unchanged_digests
 from plait.model.messages import Message
-from plait.model.service_data import ServiceData
-from plait.model.watched_files import unchanged_digests
 
 
 def findings(

@@ -21,13 +21,13 @@ from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
 from plait.docker.compose.switches import Switch
 from plait.frontends.engines.labels import gives_rights
-from plait.model.applications import Application, DataMount, Machine
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.compose.applications import Application, DataMount, Machine
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.docker import (
     OVERRIDE_FILE,
     MovedProject,
 )
-from plait.model.service_data import ServiceData
 from plait.net.docker.containers import Container
 
 

@@ -10,10 +10,10 @@ from typing import NamedTuple
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project
 from plait.docker.compose.findings import Finding, option
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import volume_name
 from plait.model.messages import Message
-from plait.model.service_data import ServiceData
-from plait.model.volumes import volume_name
 
 _HOME = re.compile(r"^(/root|/home/[^/]+)(?=/|$)")
 

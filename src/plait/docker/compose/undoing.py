@@ -18,16 +18,16 @@ from plait.docker.compose.handover import DataPath, arrival_here
 from plait.docker.compose.override import has_added_resolver
 from plait.docker.compose.request import Choice, Request
 from plait.docker.compose.steps import Plan, Step
-from plait.model.applications import Application
 from plait.model.checks import Invalid
-from plait.model.docker import (
+from plait.model.compose.applications import Application
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import Arrival
+from plait.model.compose.watched_files import digests_on, unchanged_digests
+from plait.model.engines.docker import (
     DRIVER,
     plait_name,
 )
 from plait.model.messages import Message
-from plait.model.service_data import ServiceData
-from plait.model.volumes import Arrival
-from plait.model.watched_files import digests_on, unchanged_digests
 from plait.net.docker.containers import Container
 
 

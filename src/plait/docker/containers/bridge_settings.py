@@ -14,12 +14,12 @@ from contextlib import suppress
 
 from plait.agent.frontend import Site
 from plait.frontends.engines import options
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Network
-from plait.model.faults import Fault
-from plait.net import dockerd
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.net.docker import dockerd
 from plait.net.docker.networks import ListedNetwork
 from plait.net.docker.settings import DaemonSettings, settings_of
 from plait.store import keys

@@ -1,4 +1,4 @@
-"""This host's part in the rules of `model/service_data.py` and `model/volumes.py`.
+"""This host's part in the rules of `model/compose/service_data.py` and `model/compose/volumes.py`.
 
 It records the data of its containers in their applications, and keeps other hosts' superseded containers out
 of its view. `placement.py` applies the verdicts to its own containers.
@@ -15,12 +15,19 @@ from plait.docker.containers.mount_watch import BindMount, MountWatch
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.applications import read_term, running_hosts
-from plait.model.applications import Application, DataCopy, DataMount, Machine, WatchedFiles
+from plait.model.compose.applications import Application, DataCopy, DataMount, Machine, WatchedFiles
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import (
+    Arrival,
+    after_inspection,
+    arrival,
+    data_among,
+    with_holders,
+    without_no_data,
+)
+from plait.model.compose.watched_files import known_on, with_watched
 from plait.model.entities import Endpoint, Network
-from plait.model.service_data import ServiceData
 from plait.model.view.screening import confined_hosts
-from plait.model.volumes import Arrival, after_inspection, arrival, data_among, with_holders, without_no_data
-from plait.model.watched_files import known_on, with_watched
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.store import keys
 

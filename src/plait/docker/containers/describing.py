@@ -19,15 +19,16 @@ from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import has_router_egress
 from plait.intent.services.service_spec import MAX_PORTS, parse_port
-from plait.model import checks, traefik
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
+from plait.model.engines import traefik
+from plait.model.engines.docker import GATEWAY_BRIDGE, DockerNetwork
 from plait.model.entities import Port
-from plait.model.fault_kinds import NO_DEFAULT_ROUTE
-from plait.model.faults import Fault
+from plait.model.health.fault_kinds import NO_DEFAULT_ROUTE
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
+from plait.model.routing.topology import span
 from plait.model.services import Readiness
-from plait.model.topology import span
 from plait.net.docker.containers import Container as Inspected
 from plait.net.docker.containers import EndpointSettings
 from plait.net.docker.engine import DockerEngine

@@ -12,18 +12,19 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.endpoint_config import resolvers_in
-from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Endpoint, OtherNames, Port
-from plait.model.fault_kinds import NO_REMOTE_NAMES
-from plait.model.faults import Fault
-from plait.model.host_address import any_resolver
+from plait.model.health.fault_kinds import NO_REMOTE_NAMES
+from plait.model.health.faults import Fault
+from plait.model.networks.host_address import any_resolver
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
-from plait.net import dockerd, host_dns
+from plait.net.docker import dockerd
 from plait.net.docker.containers import Container, EndpointSettings
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.networks import ListedNetwork
 from plait.net.host_uplink import docker_dns
+from plait.net.ip import host_dns
 
 COMPONENT = "container names"
 _DEFAULT_BRIDGE = "bridge"

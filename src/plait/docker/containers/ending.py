@@ -24,8 +24,8 @@ from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines import options
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
-from plait.model.applications import Application
-from plait.model.docker import DRIVER, MOVED_NOTES, MovedProject
+from plait.model.compose.applications import Application
+from plait.model.engines.docker import DRIVER, MOVED_NOTES, MovedProject
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.containers import HAS_JOBS, Container, is_job_run

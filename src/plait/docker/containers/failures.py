@@ -20,10 +20,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.model import fault_kinds
-from plait.model.applications import project_option
+from plait.model.compose.applications import project_option
 from plait.model.entities import DEFAULT_PROJECT, RunState
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.net.docker.containers import Container
 
 RESTARTS = 3

@@ -33,16 +33,16 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import problem_of
 from plait.frontends.engines.labels import is_ours
 from plait.intent import IntentError, NotFound
-from plait.model import fault_kinds
-from plait.model.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork
+from plait.model.engines.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork
 from plait.model.entities import FixedAddress, Port
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.objects import DockerEvent
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
 from plait.docker.containers.failures import Events, Observed, fault_of, observed, state_of
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
 from plait.model.entities import ServiceReport
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import DockerEvent

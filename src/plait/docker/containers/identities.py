@@ -21,7 +21,7 @@ from plait.agent.options.services import ImageLabels
 from plait.docker.containers.images import ImageFacts, Images
 from plait.docker.containers.inventory import Inventory
 from plait.frontends.engines.identity import Identity, Labels, Shown, identify
-from plait.model.docker import MOVED_NOTES, MovedProject
+from plait.model.engines.docker import MOVED_NOTES, MovedProject
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
 

@@ -20,13 +20,13 @@ import structlog
 from plait.agent.replica.records import ReplicaRecords
 from plait.frontends.engines.identity import Labels, relevant
 from plait.frontends.engines.labels import is_ours
-from plait.model.docker import IMAGE_NOTES
+from plait.model.engines.docker import IMAGE_NOTES
+from plait.model.engines.traefik import is_traefiks
 from plait.model.recent import Recent
-from plait.model.traefik import is_traefiks
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.objects import Image
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 
 log = structlog.get_logger("plait.docker")
 

@@ -23,7 +23,7 @@ from plait.docker.driver.endpoints import DockerEndpoints, key_of, network_in, s
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachments import Attachments
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE
 from plait.store.api import StoreError

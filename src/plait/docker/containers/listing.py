@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines.labels import SWARM_SERVICE
-from plait.model.container_records import (
+from plait.model.engines.container_records import (
     DOCKER,
     HEALTHS,
     MAX_ENTRIES,
@@ -29,7 +29,7 @@ from plait.model.container_records import (
     PortRange,
     joined_ranges,
 )
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.messages import abridged
 from plait.net.docker.containers import Binding, Container
 from plait.store import keys

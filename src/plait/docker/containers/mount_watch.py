@@ -1,4 +1,4 @@
-"""Watches whether this host's services change their bind mounts, by the rules of `model/watched_files.py`."""
+"""Watches whether this host's services change their bind mounts, by the rules of `watched_files.py`."""
 
 import asyncio
 import time
@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from plait.model.applications import WatchedFiles
-from plait.model.watched_files import Disk
-from plait.net import dockerd, folders
-from plait.tasks import wait_at_most
+from plait.model.compose.applications import WatchedFiles
+from plait.model.compose.watched_files import Disk
+from plait.net.disk import folders
+from plait.net.docker import dockerd
+from plait.runtime.tasks import wait_at_most
 
 PERIOD_S = 5.0
 _QUIET_S, _MOST_CHANGES = 60.0, 5

@@ -29,17 +29,17 @@ from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
 from plait.migrations.applications import awaits_application, part_of, taken_over
-from plait.model.applications import Application, DataMount, Mode
-from plait.model.causes import application_scope
 from plait.model.checks import Invalid
-from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
-from plait.model.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
-from plait.model.faults import Fault
-from plait.model.service_data import GUIDE, ServiceData
-from plait.model.volumes import data_among
+from plait.model.compose.applications import Application, DataMount, Mode
+from plait.model.compose.service_data import GUIDE, ServiceData
+from plait.model.compose.volumes import data_among
+from plait.model.engines.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
+from plait.model.health.causes import application_scope
+from plait.model.health.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
+from plait.model.health.faults import Fault
 from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer, is_job_run
 from plait.net.docker.engine import DockerEngine
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store import keys
 
 log = structlog.get_logger("plait.docker")

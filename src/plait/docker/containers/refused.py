@@ -28,7 +28,7 @@ from plait.intent import IntentError, Taken
 from plait.model.checks import Invalid
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store import keys
 from plait.store.api import StoreError
 

@@ -21,11 +21,11 @@ from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Member
 from plait.frontends.engines.label_needs import needs_in
 from plait.frontends.engines.reconciler import ContainerReconciler
+from plait.model.engines.label_needs import LabelNeed
 from plait.model.entities import Declarer, FixedAddress, FormerNames, Network
-from plait.model.label_needs import LabelNeed
+from plait.model.routing.topology import span
 from plait.model.services import Service
-from plait.model.topology import span
-from plait.net import dockerd
+from plait.net.docker import dockerd
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.saved import read_saved
 from plait.store import keys

@@ -18,10 +18,10 @@ from plait.intent import NotFound
 from plait.intent.cluster.docker import set_earlier_containers
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.migrations.host_uplink import find_earlier, read_publications
-from plait.model import fault_kinds
-from plait.model.docker import GATEWAY_BRIDGE, UNLISTED, DockerNetwork
+from plait.model.engines.docker import GATEWAY_BRIDGE, UNLISTED, DockerNetwork
 from plait.model.entities import Port
-from plait.model.faults import Fault
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.view.records import Change, EarlierPublications
 from plait.net.docker.containers import Container, ListedContainer
 from plait.store import keys

@@ -7,10 +7,10 @@ from dataclasses import replace
 from plait.docker.driver.protocol import PortBinding
 from plait.intent.external.publishing import PortNumber
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
-from plait.model.external import FIRST_SHARED_PORT
-from plait.model.host_uplink import listen_addresses, version_of
-from plait.model.policy import Protocol
+from plait.model.engines.docker import DockerNetwork
+from plait.model.routing.external import FIRST_SHARED_PORT
+from plait.model.routing.host_uplink import listen_addresses, version_of
+from plait.model.security.policy import Protocol
 from plait.net.docker.containers import Binding, Container
 
 _PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}

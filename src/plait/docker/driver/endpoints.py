@@ -45,12 +45,13 @@ from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.migrations.ports import ports_of_endpoint
-from plait.model import addresses, checks
-from plait.model.docker import DockerNetwork, DockerPool
+from plait.model import checks
+from plait.model.engines.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, OtherNames, Port
-from plait.model.host_uplink import DEVICE
+from plait.model.networks import addresses
+from plait.model.routing.host_uplink import DEVICE
 from plait.model.view.lens import Lens
-from plait.net.links import LinkUnusable, Route
+from plait.net.devices.links import LinkUnusable, Route
 from plait.store import keys
 from plait.store.api import StoreError
 

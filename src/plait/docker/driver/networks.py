@@ -48,11 +48,12 @@ from plait.frontends.engines.provisioning import (
 from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.docker import docker_networks, write_docker
-from plait.model import addresses, checks
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.docker import BRIDGE, DockerNetwork, DockerPool, is_swarm_id
+from plait.model.engines.docker import BRIDGE, DockerNetwork, DockerPool, is_swarm_id
 from plait.model.entities import Network, Subnet
+from plait.model.networks import addresses
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.networks import ListedNetwork

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from plait.docker.driver.protocol import OF_ADDRESSES, OF_NETWORKS
 from plait.model.checks import Invalid
-from plait.net import programs
+from plait.net.processes import programs
 
 _LIBRARY = re.compile(r"(/\S+) \(0x")
 _LEAD = """

@@ -58,13 +58,13 @@ from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
 from plait.intent.closing import closed_group
 from plait.model import checks
-from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork, MovedProject
+from plait.model.engines.docker import DockerNetwork, MovedProject
 from plait.model.entities import Network, Subnet
-from plait.net.http_server import HttpResponse
-from plait.net.links import LinkUnusable
-from plait.net.unix_http import serving
+from plait.model.networks.addresses import default_gateway
+from plait.net.devices.links import LinkUnusable
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import serving
 from plait.store import keys
 from plait.store.api import StoreError, StoreUnavailable
 

@@ -12,8 +12,8 @@ import msgspec
 
 from plait.intent import Stale
 from plait.model.checks import Invalid
-from plait.model.docker import INTERFACE_NAME
-from plait.net.http_server import HttpResponse
+from plait.model.engines.docker import INTERFACE_NAME
+from plait.net.http.http_server import HttpResponse
 
 MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
 OF_NETWORKS, OF_ADDRESSES = "NetworkDriver", "IpamDriver"

@@ -38,11 +38,11 @@ from plait.intent.lookup.names import describe_port
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Port
-from plait.model.external import Publication
-from plait.model.host_uplink import EVERY_ADDRESS, version_of
 from plait.model.messages import Message
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import EVERY_ADDRESS, version_of
 from plait.model.view.lens import Lens
 from plait.net.docker.containers import Container as Inspected
 from plait.net.docker.containers import EndpointSettings

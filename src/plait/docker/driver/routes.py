@@ -13,9 +13,9 @@ from ipaddress import ip_network
 from typing import NamedTuple
 
 from plait.frontends.endpoint_config import InterfaceConfig
-from plait.model.host_address import any_resolver
-from plait.model.topology import span
-from plait.net.links import Route
+from plait.model.networks.host_address import any_resolver
+from plait.model.routing.topology import span
+from plait.net.devices.links import Route
 
 
 class Sibling(NamedTuple):

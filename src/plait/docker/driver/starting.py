@@ -29,7 +29,7 @@ from plait.frontends.engines.containers import NetworkFacts
 from plait.model.entities import FormerNames
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.tasks import SharedWork
+from plait.runtime.tasks import SharedWork
 
 _LISTS_WITHIN_S = 1.0
 """While Docker itself starts, with its containers, it answers no request."""

@@ -26,11 +26,13 @@ from plait.docker.driver.protocol import AddressRequest, NetworkRequest, PoolReq
 from plait.frontends.engines import options
 from plait.frontends.engines.provisioning import beside_swarm, propose_prefix
 from plait.intent import Full, IntentError, NotFound
-from plait.model import addresses, checks, fault_kinds
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import LiveHost
-from plait.model.mesh import Encryption
+from plait.model.health import fault_kinds
+from plait.model.networks import addresses
+from plait.model.underlay.mesh import Encryption
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.swarm import AddressPools
 from plait.store import keys

@@ -11,7 +11,7 @@ from contextlib import suppress
 import msgspec
 
 from plait.agent.frontend import Site
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.store import keys
 
 SERVICE_ID = "com.docker.swarm.service.id"

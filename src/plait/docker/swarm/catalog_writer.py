@@ -21,9 +21,9 @@ from plait.docker.swarm.catalog import Catalog, Catalogs, decode_catalogs
 from plait.docker.swarm.survey import RETRY_SERVICE, Survey, own_labels
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent.commit.transactions import remove_all
-from plait.model import fault_kinds
+from plait.model.health import fault_kinds
 from plait.net.docker.engine import DockerEngine
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Committed, Delete, Put, Write
 from plait.store.reads import Items, as_read

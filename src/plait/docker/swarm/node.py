@@ -25,13 +25,13 @@ from plait.docker.swarm.catalog_writer import STUCK_AFTER_S, CatalogWriter
 from plait.docker.swarm.services import follow_catalogs
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import Intent, IntentError, NotFound
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
 from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.docker")
 

@@ -6,10 +6,10 @@ import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from plait import agentless
 from plait.docker.driver.package import write_package
 from plait.model.checks import Invalid
 from plait.net.docker.engine import DockerEngine
+from plait.runtime import agentless
 
 PLUGIN = "plait:swarm"
 """Docker would take a plugin `plait:latest` for the driver `plait`, which the host's other networks have."""

@@ -21,7 +21,7 @@ from plait.docker.traefik.options import (
     first_version,
 )
 from plait.model.checks import Invalid
-from plait.model.traefik import FALSE, TRUE, Version
+from plait.model.engines.traefik import FALSE, TRUE, Version
 from plait.model.typos import misspelt
 
 Tree = dict[str, Any]

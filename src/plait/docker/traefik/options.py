@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cache
 
-from plait.model.traefik import OLDEST, Version
+from plait.model.engines.traefik import OLDEST, Version
 
 
 class Value(Enum):

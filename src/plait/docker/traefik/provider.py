@@ -27,10 +27,9 @@ from plait.frontends.engines.containers import Container, Member
 from plait.frontends.engines.labels import TRAEFIK
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
-from plait.model.faults import Fault, FaultKind
-from plait.model.grants import Confinement
-from plait.model.traefik import (
+from plait.model.engines.traefik import (
     OLDEST,
     TraefikLabels,
     TraefikOffer,
@@ -39,15 +38,16 @@ from plait.model.traefik import (
     is_traefiks,
     option,
 )
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.view.records import ResolvedEndpoint
-from plait.net import dockerd
-from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.net.namespaces import NoSuchNamespace, inside
-from plait.net.threads import to_its_end
+from plait.net.devices.namespaces import NoSuchNamespace, inside
+from plait.net.docker import dockerd
+from plait.net.http.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
+from plait.runtime.tasks import until_tick_s, wait_at_most
+from plait.runtime.threads import to_its_end
 from plait.store import keys, screened
 from plait.store.api import MAX_COMMIT_BYTES, Delete, Put, StoreError
 from plait.store.reads import reported
-from plait.tasks import until_tick_s, wait_at_most
 
 if TYPE_CHECKING:
     from plait.docker.traefik.routes import Dialect, Server

@@ -15,8 +15,8 @@ import msgspec
 from plait.docker.traefik.decoding import LONGEST_NAME, Tree, decode
 from plait.docker.traefik.options import NEWEST
 from plait.model.checks import Invalid
+from plait.model.engines.traefik import TraefikLabels, Version
 from plait.model.messages import socket_text
-from plait.model.traefik import TraefikLabels, Version
 
 USUAL_RULE = "Host(`{{ normalize .Name }}`)"
 _NAME_IN_RULE = re.compile(r"\{\{ *(?:normalize +\.Name|\.Name *\| *normalize) *\}\}")

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import Server
 from plait.model.checks import Invalid
-from plait.model.host_uplink import version_of
-from plait.model.traefik import TraefikOffer, is_traefiks
+from plait.model.engines.traefik import TraefikOffer, is_traefiks
+from plait.model.routing.host_uplink import version_of
 from plait.model.view.records import ResolvedEndpoint
 
 

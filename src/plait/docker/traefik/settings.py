@@ -16,11 +16,11 @@ import msgspec
 
 from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import USUAL_RULE
-from plait.input_file import document_text, read_bytes
 from plait.manifest.text.nodes import Node, YamlParser
 from plait.model.checks import Invalid
-from plait.model.traefik import Version
-from plait.net import foreign_files
+from plait.model.engines.traefik import Version
+from plait.net.containers import foreign_files
+from plait.runtime.input_file import document_text, read_bytes
 
 PROCESSES = Path("/proc")
 _UNKNOWN = "its settings, which may have constraints, can't be read"

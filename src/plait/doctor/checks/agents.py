@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from plait import agentless
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
 from plait.agent.restarts import last_error
@@ -14,9 +13,10 @@ from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
-from plait.model import components, fault_kinds
 from plait.model.entities import Problem
-from plait.model.faults import Fault, FaultKind
+from plait.model.health import components, fault_kinds
+from plait.model.health.faults import Fault, FaultKind
+from plait.runtime import agentless
 
 if TYPE_CHECKING:
     from plait.diagnose.status import HostOverview

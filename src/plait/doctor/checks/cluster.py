@@ -7,7 +7,6 @@ import time
 from asyncio import to_thread
 from functools import partial
 
-from plait import agentless
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
 from plait.cluster import services
@@ -23,11 +22,12 @@ from plait.doctor.facts import Facts, Finding, Results, Skipped, opened_store
 from plait.intent import audit
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
-from plait.model import fault_kinds
-from plait.model.faults import Fault, FaultKind
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
+from plait.runtime import agentless
 from plait.store.api import StoreDenied, StoreUntrusted
 from plait.store.open import split_url, without_password
 

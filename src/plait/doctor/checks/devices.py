@@ -13,16 +13,16 @@ from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results
 from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
-from plait.net import links
-from plait.net.host_services import digest_of, place_of
-from plait.net.isolation import is_sealed, seal
-from plait.net.namespaces import NAMED, NoSuchNamespace, inside
-from plait.net.netlink import device_mtu_bytes
-from plait.net.offloads import checksum_offload_off, has_checksum_offload
-from plait.net.ovsdb import OvsdbConnection
-from plait.net.vswitch.plan import moved_ports
-from plait.net.vswitch.types import Interface
-from plait.tasks import closed_after
+from plait.net.devices import links
+from plait.net.devices.host_services import digest_of, place_of
+from plait.net.devices.isolation import is_sealed, seal
+from plait.net.devices.namespaces import NAMED, NoSuchNamespace, inside
+from plait.net.devices.offloads import checksum_offload_off, has_checksum_offload
+from plait.net.ip.netlink import device_mtu_bytes
+from plait.net.ovs.ovsdb import OvsdbConnection
+from plait.net.ovs.vswitch.plan import moved_ports
+from plait.net.ovs.vswitch.types import Interface
+from plait.runtime.tasks import closed_after
 
 _SETTINGS = Path("/proc/sys")
 

@@ -10,7 +10,7 @@ from plait.cluster import docker, membership
 from plait.cluster.services import MachineError
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
 
 _LEAST_FREE_SHARE = 0.1
 _LEAST_FREE_BYTES = 16 << 20

@@ -15,10 +15,10 @@ from plait.doctor import faults
 from plait.doctor.checks.devices import remove_ports
 from plait.doctor.facts import FAILURES, Facts, Finding, Results
 from plait.intent.errors import counted, some
-from plait.net.appctl import appctl
-from plait.net.namespaces import NAMED
-from plait.net.vswitch.index import SwitchIndex, is_owned, ovn_zones
-from plait.net.vswitch.types import Interface
+from plait.net.devices.namespaces import NAMED
+from plait.net.ovs.appctl import appctl
+from plait.net.ovs.vswitch.index import SwitchIndex, is_owned, ovn_zones
+from plait.net.ovs.vswitch.types import Interface
 from plait.wire.ovsdb.values import as_map, as_set, optional
 
 _THEIR_BRIDGE = "br-int"

@@ -14,21 +14,21 @@ from plait.doctor.firewall import of_tunnel
 from plait.doctor.probes import Direction, ProbedPath, Prober, clock_ahead_s
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.faults import Fault
-from plait.model.ipv6_mtu import too_small_for_ipv6
-from plait.model.mesh import Encryption
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
+from plait.model.networks.ipv6_mtu import too_small_for_ipv6
 from plait.model.spelling import rounded_time_text
-from plait.model.tunnels import Tunnel
-from plait.net.netlink import device_with_address
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.net.vswitch.tunnels import tunnel_ofports
+from plait.model.underlay.mesh import Encryption
+from plait.model.underlay.tunnels import Tunnel
+from plait.net.ip.netlink import device_with_address
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.vswitch.tunnels import tunnel_ofports
 from plait.reach.api import FOREIGN_HOST
+from plait.runtime.tasks import closed_after
 from plait.store.api import StoreUntrusted
-from plait.tasks import closed_after
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import MAC
 

@@ -9,8 +9,9 @@ from plait.cluster.files import of_store
 from plait.cluster.services import MachineError
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import dockerd, links
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.net.devices import links
+from plait.net.docker import dockerd
 from plait.net.firewall import closures, listing
 from plait.net.host_uplink.docker_dns import has_resolver, record_file
 from plait.net.host_uplink.firewalls import egress_probes

@@ -17,14 +17,14 @@ from plait.agent.switch.datapath import NOT_TAKEN
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.doctor.offload import offloaded_bytes
-from plait.model import components
-from plait.net.appctl import appctl
+from plait.model.health import components
 from plait.net.host_uplink import relay
-from plait.net.netlink import has_kernel_datapath, takes_missed_packets
-from plait.net.process_id import ProcessId
-from plait.net.vswitch.index import SwitchIndex
-from plait.net.vswitch.plan import refuse_foreign_bridge
-from plait.net.vswitch.types import USERSPACE, SwitchConfig, SwitchMisconfigured
+from plait.net.ip.netlink import has_kernel_datapath, takes_missed_packets
+from plait.net.ovs.appctl import appctl
+from plait.net.ovs.vswitch.index import SwitchIndex
+from plait.net.ovs.vswitch.plan import refuse_foreign_bridge
+from plait.net.ovs.vswitch.types import USERSPACE, SwitchConfig, SwitchMisconfigured
+from plait.net.processes.process_id import ProcessId
 from plait.wire.ovsdb.values import as_map, optional
 
 _TUNNELS_TAKE_TSO = (3, 3)

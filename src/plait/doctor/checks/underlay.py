@@ -12,14 +12,14 @@ from plait.agent.api.calls import NoAgent
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results, Skipped, ip, output_of
 from plait.features.encryption.kernel import mesh_path
-from plait.model.tunnels import own_ports
-from plait.net import namespaces
-from plait.net.host_services import digest_of
-from plait.net.netlink import device_with_address
-from plait.net.sockets import in_use
-from plait.net.vswitch.tunnels import tunnel_ofports
-from plait.net.vswitch.types import Underlay, UnderlayUnusable
-from plait.net.vswitch.underlay import find_underlay
+from plait.model.underlay.tunnels import own_ports
+from plait.net.devices import namespaces
+from plait.net.devices.host_services import digest_of
+from plait.net.ip.netlink import device_with_address
+from plait.net.ovs.vswitch.tunnels import tunnel_ofports
+from plait.net.ovs.vswitch.types import Underlay, UnderlayUnusable
+from plait.net.ovs.vswitch.underlay import find_underlay
+from plait.net.transport.sockets import in_use
 from plait.reach.opening import Plane
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import ETH_ARP, ETH_IPV6

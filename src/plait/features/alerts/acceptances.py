@@ -6,9 +6,9 @@ from collections.abc import Callable
 from plait.features.alerts.journal import MAX_AGE_S
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import IntentError
-from plait.model.accepted_problems import Acceptance, AcceptedProblems
 from plait.model.checks import control_character
 from plait.model.codec import encode
+from plait.model.health.accepted_problems import Acceptance, AcceptedProblems
 from plait.operations.operation import UsageError
 from plait.store import keys
 from plait.store.api import Delete, Put, Store

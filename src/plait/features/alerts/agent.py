@@ -11,14 +11,14 @@ from plait.agent.part import Part
 from plait.cluster.files import of_store
 from plait.features.alerts.model import NOTIFIES, Receivers
 from plait.features.alerts.records import RECEIVERS
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost
-from plait.model.fault_kinds import REFUSED_RECORD
-from plait.model.grants import Confinement
+from plait.model.health.fault_kinds import REFUSED_RECORD
+from plait.runtime.tasks import until_one_ends
 from plait.store import keys
 from plait.store.follow import follow_record
 from plait.store.open import open_store
 from plait.store.reads import reported
-from plait.tasks import until_one_ends
 
 WATCHERS = 3
 _NOTE = "receivers of notifications"

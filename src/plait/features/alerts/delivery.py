@@ -14,7 +14,7 @@ from plait.features.alerts.journal import Journal
 from plait.features.alerts.messages import HEARTBEAT, notification_of, request_of
 from plait.features.alerts.model import Receivers
 from plait.features.alerts.webhook import Request, Undelivered
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 log = structlog.get_logger("plait.alerts")
 

@@ -1,6 +1,6 @@
 """The faults of notifications, and those that keep an agent from reading the verdict."""
 
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 
 UNDELIVERED = FaultKind(
     "notification-failed",

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from plait.features.alerts.faults import OVERFLOW
 from plait.features.alerts.model import Incident, Stage
 from plait.migrations.engine_texts import without_engine_text
-from plait.model.accepted_problems import identity_of
 from plait.model.entities import Problem
+from plait.model.health.accepted_problems import identity_of
 
 RECORD_S = 10.0
 """A shorter problem leaves no record."""

@@ -11,9 +11,9 @@ from plait.features.alerts.acceptances import LONGEST_MAINTENANCE_S, InForce, ch
 from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import NotFound
-from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
-from plait.model.applications import Application
-from plait.model.causes import APPLICATION, application_scope, host_scope
+from plait.model.compose.applications import Application
+from plait.model.health.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
+from plait.model.health.causes import APPLICATION, application_scope, host_scope
 from plait.model.messages import first_of
 from plait.model.spelling import seconds_text
 from plait.operations.operation import Context, Operations, UsageError

@@ -12,7 +12,7 @@ from plait.features.alerts.model import Format, Incident, Stage
 from plait.features.alerts.webhook import Request, parse
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted
-from plait.model.accepted_problems import object_of
+from plait.model.health.accepted_problems import object_of
 from plait.model.messages import Message
 
 HEARTBEAT = Request("GET", refusals=(b"OK (not found)",))

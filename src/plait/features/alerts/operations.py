@@ -19,8 +19,8 @@ from plait.features.alerts.model import JournalRecord
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import NotFound
-from plait.model.accepted_problems import MAINTENANCE, Acceptance, acceptance_of, object_of
 from plait.model.entities import Problem
+from plait.model.health.accepted_problems import MAINTENANCE, Acceptance, acceptance_of, object_of
 from plait.model.spelling import seconds_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS

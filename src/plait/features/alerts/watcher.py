@@ -29,20 +29,20 @@ from plait.features.alerts.model import JournalRecord, Receivers, Stage
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.errors import some
 from plait.migrations.engine_texts import unquoted_journal
-from plait.model import fault_kinds
-from plait.model.accepted_problems import AcceptedProblems, acceptance_of, identity_of, maintenance_of
-from plait.model.applications import Application
-from plait.model.causes import on_hosts
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.compose.applications import Application
 from plait.model.entities import Problem
+from plait.model.health import fault_kinds
+from plait.model.health.accepted_problems import AcceptedProblems, acceptance_of, identity_of, maintenance_of
+from plait.model.health.causes import on_hosts
 from plait.model.messages import Message
+from plait.runtime.tasks import closed_after, until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, Put, Revision, Store, StoreDenied, StoreError
 from plait.store.certificate_errors import certificate_remedy
 from plait.store.follow import follow_record
 from plait.store.reads import Items, as_read, below, read_item, readable, reported
-from plait.tasks import closed_after, until_one_ends, wait_at_most
 
 ROUND_S = 5.0
 """The shortest pause between two rounds."""

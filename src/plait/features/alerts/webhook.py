@@ -70,8 +70,8 @@ def parse(url: str) -> SplitResult:
 async def send(url: str, request: Request) -> None:
     """Return when the receiver has answered with a success. Raises Undelivered."""
     # An agent without a receiver saves the client's memory. The import takes 0.1 s, so it has a thread.
-    await asyncio.to_thread(import_module, "plait.net.http_client")
-    from plait.net import http_client
+    await asyncio.to_thread(import_module, "plait.net.http.http_client")
+    from plait.net.http import http_client
 
     try:
         parts, body = parse(url), b""

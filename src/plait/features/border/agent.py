@@ -21,18 +21,18 @@ from plait.features.border.port import BorderPort
 from plait.features.border.reports import BorderReports
 from plait.features.border.unlearned import UnlearnedNetworks
 from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost, Network, Port, Transport
-from plait.model.faults import Fault
-from plait.model.grants import Confinement
-from plait.model.mesh import Encryption
-from plait.model.routers import Router
+from plait.model.health.faults import Fault
+from plait.model.routing.routers import Router
 from plait.model.services import Backend
+from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import Change, Key
 from plait.model.view.view import View
-from plait.net.threads import to_its_end
-from plait.net.vswitch.border import BORDER_OFPORT
-from plait.net.vswitch.tunnels import STANDARD_NUMBERS
-from plait.tasks import until_one_ends
+from plait.net.ovs.vswitch.border import BORDER_OFPORT
+from plait.net.ovs.vswitch.tunnels import STANDARD_NUMBERS
+from plait.runtime.tasks import until_one_ends
+from plait.runtime.threads import to_its_end
 
 if TYPE_CHECKING:
     from plait.features.border.speaker import Speaker

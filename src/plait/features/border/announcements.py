@@ -29,11 +29,11 @@ from plait.features.border.view import (
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.model.route_targets import RETURNED, has_private_target
-from plait.model.topology import span
+from plait.model.routing.route_targets import RETURNED, has_private_target
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.announcement import Announcement, decode_announcement, encode_announcement
 from plait.wire.errors import MalformedMessage
 from plait.wire.openflow.actions import resubmit

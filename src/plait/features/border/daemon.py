@@ -18,11 +18,12 @@ from typing import Any
 
 from plait.features.border.endings import Ending, endings_in
 from plait.features.border.model import HOLD_S, BgpNeighbour
-from plait.model.border import BGP_PORT
 from plait.model.messages import PlaitError
-from plait.net import programs, reexec, sockets
-from plait.net.files import read_secret, write_secret
-from plait.net.process_id import ProcessId
+from plait.model.routing.border import BGP_PORT
+from plait.net.disk.files import read_secret, write_secret
+from plait.net.processes import programs, reexec
+from plait.net.processes.process_id import ProcessId
+from plait.net.transport import sockets
 
 _STOP_S = 5.0
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from plait.features.border.moves import outranking_sequence
 from plait.features.border.view import OwnAddress, own_addresses, stretching_routers
 from plait.model.entities import Port
-from plait.model.flooding import REQUESTS
-from plait.model.route_targets import ANNOUNCES_ALL, RETURNED
-from plait.model.routers import router_mac
+from plait.model.networks.flooding import REQUESTS
+from plait.model.routing.route_targets import ANNOUNCES_ALL, RETURNED
+from plait.model.routing.routers import router_mac
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.model.view.view import View

@@ -19,14 +19,14 @@ from plait.features.border.view import (
     stretching_routers,
 )
 from plait.intent.lookup.additions import own_router
-from plait.model.border import ForeignMac, ForeignPrefix
-from plait.model.containers import Egress, egress_of, takes_default_route
+from plait.model.engines.containers import Egress, egress_of, takes_default_route
 from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port, Subnet
-from plait.model.faults import Fault, FaultKind
-from plait.model.host_address import resolver_of
-from plait.model.ipv6_mtu import MIN_MTU_BYTES
-from plait.model.route_targets import has_private_target, is_wildcard
-from plait.model.routers import Router
+from plait.model.health.faults import Fault, FaultKind
+from plait.model.networks.host_address import resolver_of
+from plait.model.networks.ipv6_mtu import MIN_MTU_BYTES
+from plait.model.routing.border import ForeignMac, ForeignPrefix
+from plait.model.routing.route_targets import has_private_target, is_wildcard
+from plait.model.routing.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 

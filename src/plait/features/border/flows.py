@@ -91,13 +91,13 @@ from plait.flows.registers import (
     ROUTER,
     TUNNEL_PORT,
 )
-from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.entities import Network
-from plait.model.flooding import REQUESTS
-from plait.model.host_address import dns_addresses
-from plait.model.route_targets import ANNOUNCES_ALL, has_private_target
-from plait.model.routers import router_mac, segment_between
-from plait.model.topology import span
+from plait.model.networks.flooding import REQUESTS
+from plait.model.networks.host_address import dns_addresses
+from plait.model.routing.border import ForeignMac, ForeignPrefix
+from plait.model.routing.route_targets import ANNOUNCES_ALL, has_private_target
+from plait.model.routing.routers import router_mac, segment_between
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import (

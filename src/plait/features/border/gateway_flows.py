@@ -44,7 +44,7 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
 from plait.model.entities import LiveHost
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import IN_PORT, WHOLE_PACKET, apply, goto, instructions, output
 from plait.wire.openflow.oxm import match

@@ -6,11 +6,11 @@ from plait.agent.options.config import Config
 from plait.features.border.daemon import Daemon
 from plait.features.border.options import BorderOptions
 from plait.features.border.tunnel_device import TunnelDevice
-from plait.model.border import BGP_PORT
 from plait.model.entities import Transport
+from plait.model.routing.border import BGP_PORT
+from plait.net.devices.namespaces import run
 from plait.net.firewall.openings import Opening
-from plait.net.namespaces import run
-from plait.net.vswitch.types import BORDER_PORT
+from plait.net.ovs.vswitch.types import BORDER_PORT
 
 
 def openings(config: Config) -> list[Opening]:

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from plait.features.border.model import is_routable
-from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Transport
 from plait.model.messages import first_of
-from plait.model.route_targets import public_targets
-from plait.model.routers import MAX_NEXT_HOPS
+from plait.model.routing.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.routing.route_targets import public_targets
+from plait.model.routing.routers import MAX_NEXT_HOPS
 from plait.model.view.records import Change
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,

@@ -9,7 +9,7 @@ from plait.intent.errors import NotFound
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.mesh import MeshHost, endpoint
+from plait.model.underlay.mesh import MeshHost, endpoint
 from plait.store import keys, screened
 from plait.store.api import Delete, PrefixUnchanged, Put, Store
 from plait.store.reads import decode_all, read_below, read_item

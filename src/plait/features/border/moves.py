@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Iterator
 
 from plait.features.border.model import HOLD_S
 from plait.features.border.view import foreign_holders, foreign_vteps
-from plait.model.border import ForeignMac
 from plait.model.entities import Port
-from plait.model.faults import Fault
-from plait.model.flooding import REQUESTS
-from plait.model.route_targets import RETURNED, has_private_target
+from plait.model.health.faults import Fault
+from plait.model.networks.flooding import REQUESTS
+from plait.model.routing.border import ForeignMac
+from plait.model.routing.route_targets import RETURNED, has_private_target
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Claim, LearnedAddresses, ResolvedEndpoint
 from plait.model.view.view import View

@@ -34,7 +34,7 @@ from plait.protocols.neighbours import (
     Unreachable,
     Where,
 )
-from plait.tasks import wait_until
+from plait.runtime.tasks import wait_until
 from plait.wire.errors import MalformedMessage
 from plait.wire.icmp import IcmpError, icmp_error
 from plait.wire.internet import ETH_IPV6

@@ -18,19 +18,20 @@ from plait.features.border.model import Border
 from plait.features.border.options import BorderOptions
 from plait.features.border.tunnel_device import TunnelDevice
 from plait.features.border.view import BORDER, VTEP
-from plait.model.border import ForeignVtep
 from plait.model.entities import Transport
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
-from plait.model.tunnels import Tunnel
+from plait.model.routing.border import ForeignVtep
+from plait.model.underlay.tunnels import Tunnel
 from plait.model.view.needs import collectors
 from plait.model.view.records import Change
-from plait.net import links, netlink
-from plait.net.sockets import in_use
-from plait.net.threads import to_its_end
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import SwitchMisconfigured, UnderlayUnusable
-from plait.tasks import notices, wait_at_most
+from plait.net.devices import links
+from plait.net.ip import netlink
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import SwitchMisconfigured, UnderlayUnusable
+from plait.net.transport.sockets import in_use
+from plait.runtime.tasks import notices, wait_at_most
+from plait.runtime.threads import to_its_end
 
 _TUNNEL = Tunnel(Transport.VXLAN, Transport.VXLAN.standard_port)
 _CHECK_EVERY_S = 5.0

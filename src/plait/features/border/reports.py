@@ -22,16 +22,16 @@ from plait.features.border.view import (
     foreign_vteps,
     overlapped_subnet,
 )
-from plait.model.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import encode
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
+from plait.model.routing.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Delete, LeaseLost, Put, Store, StoreError
 from plait.store.lease import LeaseKeeper
-from plait.tasks import wait_at_most
 
 MAX_REPORTED = 2000
 """The MACs or prefixes in one report, which has to fit into a record."""

@@ -39,9 +39,9 @@ from plait.flows.matches import ETH_TYPES, NEW, Fields, balanced_port_match, in_
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network
-from plait.model.routers import segment_between
+from plait.model.routing.routers import segment_between
+from plait.model.routing.topology import span
 from plait.model.services import ANY_PORT, Service
-from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, group, instructions, nat, set_field
 from plait.wire.openflow.oxm import match

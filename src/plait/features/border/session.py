@@ -6,7 +6,7 @@ from time import monotonic
 
 from msgspec.structs import replace
 
-from plait.model.route_targets import RETURNED
+from plait.model.routing.route_targets import RETURNED
 from plait.reach.evpn.codec import EVPN, Withdrawal, decode, encode, withdrawal_of
 from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb

@@ -28,25 +28,25 @@ from plait.features.border.moves import LastingDuplicates, given_up, returned_ma
 from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
-from plait.model.border import ForeignPrefix
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.faults import Fault
-from plait.model.mesh import Encryption
-from plait.model.route_targets import RETURNED, excess_targets, private_target
-from plait.model.routers import Router
-from plait.net.source_address import source_towards
-from plait.net.threads import to_its_end
+from plait.model.health.faults import Fault
+from plait.model.routing.border import ForeignPrefix
+from plait.model.routing.route_targets import RETURNED, excess_targets, private_target
+from plait.model.routing.routers import Router
+from plait.model.underlay.mesh import Encryption
+from plait.net.ip.source_address import source_towards
 from plait.reach.api import all_upgraded
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.routes import MacRoute, Segment
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import next_tick, until_one_ends, wait_until
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.follow import Changes, Full, follow
 from plait.store.kinds import object_at
-from plait.tasks import next_tick, until_one_ends, wait_until
 
 log = structlog.get_logger("plait.border")
 

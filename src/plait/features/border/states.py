@@ -4,8 +4,8 @@ from plait.diagnose.border_faults import has_evpn_plane
 from plait.diagnose.extension import ObjectOverview
 from plait.features.border.records import NEIGHBOURS
 from plait.model.entities import Health, Network
-from plait.model.faults import FaultKind
-from plait.model.routers import Router
+from plait.model.health.faults import FaultKind
+from plait.model.routing.routers import Router
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.kinds import object_at

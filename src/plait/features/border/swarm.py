@@ -9,9 +9,11 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from plait.net import dockerd, namespaces, programs
+from plait.net.devices import namespaces
+from plait.net.docker import dockerd
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.net.threads import to_its_end
+from plait.net.processes import programs
+from plait.runtime.threads import to_its_end
 
 _STATE = Path("/var/lib/docker/swarm/docker-state.json")
 """A node has this file until it leaves its swarm, unless Docker has another `data-root`."""

@@ -20,14 +20,16 @@ from functools import partial
 from pathlib import Path
 
 from plait.agent.options.config import Config
-from plait.model.border import BGP_PORT
 from plait.model.entities import Transport
-from plait.net import links, netlink, nftables, offloads
-from plait.net.appctl import AppctlError, appctl
-from plait.net.namespaces import NamespaceUnusable, batch, output, run
-from plait.net.stream import Unreachable
-from plait.net.threads import to_its_end
-from plait.net.vswitch.connection import Vswitch
+from plait.model.routing.border import BGP_PORT
+from plait.net.devices import links, offloads
+from plait.net.devices.namespaces import NamespaceUnusable, batch, output, run
+from plait.net.ip import netlink
+from plait.net.netfilter import nftables
+from plait.net.ovs.appctl import AppctlError, appctl
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.transport.stream import Unreachable
+from plait.runtime.threads import to_its_end
 
 BRIDGE = "br-border"
 SWITCH_ADDRESS, GATEWAY = "198.19.80.5", "198.19.80.6"

@@ -7,13 +7,13 @@ from plait.apps.balance import active_backends
 from plait.features import FeatureKey
 from plait.features.border.model import BgpNeighbour, Border, ForeignNeighbour
 from plait.features.border.records import NEIGHBOURS
-from plait.model.addresses import mac_of
-from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Network, Port, Subnet
-from plait.model.route_targets import has_private_target
-from plait.model.routers import Router, RouterInterface
+from plait.model.networks.addresses import mac_of
+from plait.model.routing.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.routing.route_targets import has_private_target
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.services import Backend, Service
-from plait.model.topology import span
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs

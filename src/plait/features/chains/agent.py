@@ -24,9 +24,9 @@ from plait.model.entities import Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.model.view.view import View
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.index import SwitchIndex
-from plait.net.vswitch.plan import OWNED_IDS, PORT_NUMBERS, moved_ports, new_ports
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.index import SwitchIndex
+from plait.net.ovs.vswitch.plan import OWNED_IDS, PORT_NUMBERS, moved_ports, new_ports
 from plait.wire.ovsdb.operations import Operation, insert, mutate
 from plait.wire.ovsdb.values import NamedUuid, as_map, as_set
 

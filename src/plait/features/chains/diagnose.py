@@ -12,9 +12,9 @@ from plait.features.chains.states import FunctionCondition, condition_of, states
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Entity, Port
-from plait.model.policy import Protocol
-from plait.model.topology import Topology, span
-from plait.model.verdict import Attempt
+from plait.model.routing.topology import Topology, span
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import Attempt
 from plait.model.view.view import View
 from plait.store import keys
 

@@ -82,8 +82,8 @@ from plait.flows.pipeline import ChainRefusal, Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
-from plait.model.policy import Protocol
-from plait.model.slots import port_prefixes
+from plait.model.security.policy import Protocol
+from plait.model.security.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_ICMPV6

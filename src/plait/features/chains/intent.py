@@ -40,7 +40,7 @@ from plait.intent.objects import NamedObjects
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Network, Port
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Put, Store
 from plait.store.reads import read_objects

@@ -19,7 +19,7 @@ from plait.features import FeatureKey
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import MIN_INTERVAL_MS
 
 STEPS, STEPS_OF_NETWORK = FeatureKey("steps"), FeatureKey("steps of network")

@@ -16,7 +16,7 @@ from plait.intent.commit.transactions import gone, updated
 from plait.intent.errors import InUse
 from plait.intent.lookup import names
 from plait.model.entities import Entity
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 from plait.store.kinds import BUNDLED, COPY, INTENT, RecordKind

@@ -15,9 +15,9 @@ from plait.features.chains.records import FUNCTION
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.faults import Fault, FaultKind
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.view.records import Key
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.reads import readable
 

@@ -11,11 +11,11 @@ from plait.features.chains.records import CHAIN, FUNCTION, function_healths, por
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.lookup.names import record_key
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model import causes, fault_kinds
+from plait.model.cluster.reachability import not_lost
 from plait.model.entities import Port
-from plait.model.faults import Fault, FaultKind
-from plait.model.reachability import not_lost
-from plait.model.topology import Topology
+from plait.model.health import causes, fault_kinds
+from plait.model.health.faults import Fault, FaultKind
+from plait.model.routing.topology import Topology
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, readable

@@ -19,7 +19,7 @@ from plait.features.chains.model import (
 )
 from plait.features.chains.records import chain_prefix
 from plait.model.numbers import Space
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.model.view.kinds import Numbering, ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs

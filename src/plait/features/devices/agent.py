@@ -30,14 +30,14 @@ from plait.features.devices.model import (
 from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
 from plait.features.devices.view import DEVICE_KEY, Desired, ServesDevices, desired
-from plait.model.domains import is_public
 from plait.model.entities import DEVICE_LINK_PREFIX, Port
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
+from plait.model.security.domains import is_public
 from plait.model.view.records import Change, Key
 from plait.net.host_uplink.link import public_addresses
-from plait.net.threads import to_its_end
-from plait.net.vswitch.types import PlugRequest
-from plait.tasks import wait_until
+from plait.net.ovs.vswitch.types import PlugRequest
+from plait.runtime.tasks import wait_until
+from plait.runtime.threads import to_its_end
 
 if TYPE_CHECKING:
     from plait.features.devices.namespace import DeviceNamespace

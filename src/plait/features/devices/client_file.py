@@ -16,7 +16,7 @@ from plait.features.devices.model import Device, DeviceHost, split_endpoint, wit
 from plait.features.devices.view import resolvers_of, routes_by_port, subnets_of
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.topology import host_prefix
+from plait.model.routing.topology import host_prefix
 from plait.model.view.lens import Lens
 
 NO_KEY = "PRIVATE_KEY"

@@ -8,8 +8,8 @@ from plait.features import Placed
 from plait.features.devices.model import Device
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.lookup.uses import uses_of
-from plait.model.addresses import is_host_mac
 from plait.model.entities import Entity, Port
+from plait.model.networks.addresses import is_host_mac
 from plait.store import keys
 from plait.store.api import Store
 

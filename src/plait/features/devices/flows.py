@@ -13,7 +13,7 @@ from plait.features.devices.priorities import InExit, InL2
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
 from plait.flows.registers import NETWORK
-from plait.model.addresses import HOST_MACS
+from plait.model.networks.addresses import HOST_MACS
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
 

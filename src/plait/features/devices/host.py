@@ -7,16 +7,16 @@ from plait.agent.options.config import Config
 from plait.features.devices.model import public_key
 from plait.features.devices.options import DeviceOptions
 from plait.model.checks import Invalid
-from plait.net import wireguard
-from plait.net.files import write_secret
+from plait.net.devices import wireguard
+from plait.net.devices.host_services import digest_of
+from plait.net.devices.links import LinkUnusable
+from plait.net.devices.namespaces import NamespaceUnusable
+from plait.net.devices.wireguard import WireguardUnusable
+from plait.net.disk.files import write_secret
 from plait.net.firewall import listing
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Opening, blocks, commands
-from plait.net.host_services import digest_of
 from plait.net.host_uplink.link import default_devices
-from plait.net.links import LinkUnusable
-from plait.net.namespaces import NamespaceUnusable
-from plait.net.wireguard import WireguardUnusable
 
 if TYPE_CHECKING:
     from plait.features.devices.namespace import DeviceNamespace

@@ -47,8 +47,8 @@ from plait.intent.ports.ports import Ports
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.mesh import MeshHost
-from plait.model.topology import span
+from plait.model.routing.topology import span
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys, screened
 from plait.store.api import Compare, Delete, KeyAt, Store, Write
 from plait.store.reads import read_all, read_item, read_object, readable

@@ -14,7 +14,7 @@ from plait.intent.closing import named_groups
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
 from plait.model.entities import Network, Port
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 
 

@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from msgspec import Struct, field
 
-from plait.model import checks, mesh
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import (
     DEFAULT_PROJECT,
@@ -14,6 +14,7 @@ from plait.model.entities import (
     Entity,
     ProjectObject,
 )
+from plait.model.underlay import mesh
 
 DEVICES = "devices"
 """The ability of an agent to end the tunnels of devices."""

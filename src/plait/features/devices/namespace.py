@@ -22,13 +22,15 @@ from time import monotonic, sleep
 
 from plait.features.devices.view import Desired, DeviceLink, DeviceRoute
 from plait.model.entities import DEVICE_LINK_PREFIX
-from plait.model.topology import host_prefix, span
-from plait.net import links, namespaces, nftables, sysctl, wireguard
+from plait.model.routing.topology import host_prefix, span
+from plait.net.devices import links, namespaces, wireguard
+from plait.net.devices.links import End
+from plait.net.devices.namespaces import NamespaceUnusable, inside, output, run
+from plait.net.devices.wireguard import DeviceState, WireguardUnusable
 from plait.net.host_uplink.link import versions
-from plait.net.links import End
-from plait.net.namespaces import NamespaceUnusable, inside, output, run
-from plait.net.sockets import in_use
-from plait.net.wireguard import DeviceState, WireguardUnusable
+from plait.net.ip import sysctl
+from plait.net.netfilter import nftables
+from plait.net.transport.sockets import in_use
 
 _MTU_BYTES = 65000
 """The host fragments the tunnel of a large packet, because the namespace has no address for ICMP errors."""

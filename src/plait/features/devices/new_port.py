@@ -16,7 +16,7 @@ from plait.intent.ports.port_spec import PortSpec, check_policy
 from plait.intent.ports.ports import Ports
 from plait.model.checks import Invalid
 from plait.model.entities import DEVICE_LINK_PREFIX, Port
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.store.api import Compare, Write
 from plait.store.kinds import records_of
 

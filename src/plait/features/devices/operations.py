@@ -21,7 +21,7 @@ from plait.intent.cluster.silent_hosts import silent_among
 from plait.intent.lookup.reading import ViewReader
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.topology import span
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags

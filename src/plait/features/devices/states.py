@@ -10,9 +10,9 @@ from plait.features.devices.records import DEVICE, REPORT
 from plait.intent.closing import named_groups
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.ports.port_status import not_ready, read_statuses
+from plait.model.cluster.reachability import not_lost
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.faults import Fault, FaultKind
-from plait.model.reachability import not_lost
+from plait.model.health.faults import Fault, FaultKind
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, readable

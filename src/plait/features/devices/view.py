@@ -9,9 +9,9 @@ from plait.features import FeatureKey
 from plait.features.devices.model import Device
 from plait.features.devices.records import on_host
 from plait.model.entities import Port, Subnet
-from plait.model.host_address import LINK_LOCAL_V4, resolver_of
-from plait.model.routers import RouterInterface
-from plait.model.topology import host_prefix, span
+from plait.model.networks.host_address import LINK_LOCAL_V4, resolver_of
+from plait.model.routing.routers import RouterInterface
+from plait.model.routing.topology import host_prefix, span
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs

@@ -51,14 +51,14 @@ from plait.flows.address_numbers import packed
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
 from plait.model.messages import Message
-from plait.model.segments import DirectLink
+from plait.model.networks.segments import DirectLink
+from plait.model.underlay.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.view.direct import conflicts
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, DirectHere, Key, ResolvedEndpoint
-from plait.tasks import wait_at_most, wait_until
+from plait.runtime.tasks import wait_at_most, wait_until
 from plait.wire.conversation import decode_conversation
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.errors import MalformedMessage

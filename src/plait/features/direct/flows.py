@@ -1,7 +1,7 @@
 """The flows of the transport `direct`, by which packets cross the underlay without a tunnel.
 
 Each host has a direct range of underlay addresses. An endpoint's number is its position in its host's range,
-and gives its direct address, which replaces its own address on the underlay (`model/segments.py`).
+and gives its direct address, which replaces its own address on the underlay (`model/networks/segments.py`).
 
     L2              to an endpoint with a number, on a host with a range: store its number
     DIRECT_SENDER   from a local endpoint with a number: store that number, too; all else --> TRANSPORT
@@ -59,9 +59,9 @@ from plait.flows.matches import ARP_REPLY, ETH_TYPES, FRAGMENT, SOLICITATION, Fi
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
-from plait.model.direct import CONNECTION_NUMBERS, ECHO_PORT, MESSAGE_PORT, DirectConnection
 from plait.model.entities import Network
-from plait.model.segments import DirectLink, DirectRange
+from plait.model.networks.segments import DirectLink, DirectRange
+from plait.model.underlay.direct import CONNECTION_NUMBERS, ECHO_PORT, MESSAGE_PORT, DirectConnection
 from plait.model.view.direct import direct_address
 from plait.model.view.lens import Lens
 from plait.model.view.records import DirectHere, ResolvedEndpoint

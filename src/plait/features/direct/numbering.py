@@ -31,7 +31,7 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from plait.model.direct import CONNECTION_NUMBERS, ConnectionEnds, DirectConnection, connection_id
+from plait.model.underlay.direct import CONNECTION_NUMBERS, ConnectionEnds, DirectConnection, connection_id
 from plait.wire.errors import MalformedMessage
 
 MAX_MESSAGE_BYTES = 256

@@ -24,12 +24,12 @@ from plait.agent.switch.access import SwitchLink
 from plait.features.direct.flows import paths_to
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
-from plait.model import fault_kinds
-from plait.model.direct import ECHO_PORT, MESSAGE_PORT, RETURNS_DIRECT_ECHOES
 from plait.model.entities import LiveHost, Network
+from plait.model.health import fault_kinds
+from plait.model.underlay.direct import ECHO_PORT, MESSAGE_PORT, RETURNS_DIRECT_ECHOES
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, DirectHere
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 

@@ -33,9 +33,9 @@ from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.punt import Punt
-from plait.net import host_dns
 from plait.net.host_uplink import docker_dns
-from plait.tasks import until_one_ends
+from plait.net.ip import host_dns
+from plait.runtime.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.openflow.actions import output
 

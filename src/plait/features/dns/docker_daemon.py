@@ -7,8 +7,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from plait.model.container_dns import Upstream
-from plait.net import dockerd, namespaces
+from plait.model.engines.container_dns import Upstream
+from plait.net.devices import namespaces
+from plait.net.docker import dockerd
 from plait.net.host_uplink import docker_dns
 
 R = TypeVar("R")

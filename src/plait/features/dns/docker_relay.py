@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import count
 
 from plait.features.dns.resolver.first_answers import AskDocker
-from plait.net.dns_redirect import DOCKER, RELAY, Redirect
+from plait.net.containers.dns_redirect import DOCKER, RELAY, Redirect
 from plait.wire.dns import HEADER_BYTES, MAX_MESSAGE_BYTES
 
 MAX_WAITING, MAX_BY_TCP = 4096, 1024

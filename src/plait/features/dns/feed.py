@@ -26,15 +26,15 @@ from plait.features.dns.resolver.entries import (
     Restriction,
     Sandbox,
 )
-from plait.model.container_dns import ContainerDns, JoinedNetwork
-from plait.model.containers import Egress, egress_of
-from plait.model.dns_names import names_of_service
-from plait.model.docker import is_of_docker, is_sandbox
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork
+from plait.model.engines.containers import Egress, egress_of
+from plait.model.engines.docker import is_of_docker, is_sandbox
 from plait.model.entities import Network, OtherNames, Port
-from plait.model.host_uplink import is_host_uplink
-from plait.model.policy import CLOSED, Action, Direction, Group, Rule
+from plait.model.networks.dns_names import names_of_service
+from plait.model.routing.host_uplink import is_host_uplink
+from plait.model.security.policy import CLOSED, Action, Direction, Group, Rule
+from plait.model.security.verdict import dns_restricted_by, resolvable
 from plait.model.services import Backend, Service
-from plait.model.verdict import dns_restricted_by, resolvable
 from plait.model.view.autoconfiguration import named
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens

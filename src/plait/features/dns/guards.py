@@ -23,16 +23,18 @@ from plait.features.dns.feed import EntryFeed, sandboxes_in
 from plait.features.dns.resolver.entries import CONTAINER, SANDBOX, Sandbox
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Guarded, Intercepted
-from plait.model.container_dns import ContainerDns, Upstream
+from plait.model.engines.container_dns import ContainerDns, Upstream
 from plait.model.entities import Port
-from plait.model.fault_kinds import DNS_GUARD_WEAK, DNS_NOT_REDIRECTED
-from plait.model.faults import Fault
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.health.fault_kinds import DNS_GUARD_WEAK, DNS_NOT_REDIRECTED
+from plait.model.health.faults import Fault
+from plait.model.networks.host_address import LINK_LOCAL_V4
 from plait.model.view.view import View
-from plait.net import dns_redirect, host_dns, namespaces
-from plait.net.dns_redirect import Guard, GuardRules
-from plait.net.threads import to_its_end
-from plait.tasks import wait_at_most
+from plait.net.containers import dns_redirect
+from plait.net.containers.dns_redirect import Guard, GuardRules
+from plait.net.devices import namespaces
+from plait.net.ip import host_dns
+from plait.runtime.tasks import wait_at_most
+from plait.runtime.threads import to_its_end
 
 RETRY_S = 1.0
 _NO_PORTS = 0, 0

@@ -23,9 +23,10 @@ from plait.features.dns.docker_daemon import DockerDaemon
 from plait.features.dns.guards import RETRY_S, Guards, not_redirected
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Intercepted
-from plait.model.docker import is_sandbox
-from plait.net import dns_redirect, namespaces
-from plait.tasks import until_one_ends, wait_at_most
+from plait.model.engines.docker import is_sandbox
+from plait.net.containers import dns_redirect
+from plait.net.devices import namespaces
+from plait.runtime.tasks import until_one_ends, wait_at_most
 
 _LIST_BYTES = 1 << 18
 

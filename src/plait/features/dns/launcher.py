@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import structlog
 
 from plait.features.dns.paths import pid_file_of
-from plait.net import programs, reexec
-from plait.net.process_id import ProcessId
-from plait.net.threads import to_its_end
+from plait.net.processes import programs, reexec
+from plait.net.processes.process_id import ProcessId
+from plait.runtime.threads import to_its_end
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config

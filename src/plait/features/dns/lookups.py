@@ -9,8 +9,8 @@ from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
 from plait.features.dns.resolver.network_names import TASKS
 from plait.features.on_demand.inquiries import Inquiries
-from plait.model.dns_names import names_of_service
-from plait.model.lookups import LookupKind, Question
+from plait.model.networks.dns_names import names_of_service
+from plait.model.networks.lookups import LookupKind, Question
 from plait.model.services import Service
 from plait.protocols.token_buckets import TokenBuckets
 

@@ -10,7 +10,7 @@ Without an agent the resolver continues with the last names and settings. It end
 socket is removed or replaced by another process: then no agent could reach it any more.
 
 Queries wait in the sockets until the first names have arrived, so none is dropped while the process runs its
-program again (`net/reexec.py`).
+program again (`net/processes/reexec.py`).
 """
 
 import asyncio
@@ -52,11 +52,12 @@ from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import SandboxServers
 from plait.features.dns.servers import TcpServer, UdpServer, open_tcp, open_udp, reply
 from plait.flows.alias import DETOUR_PORT
-from plait.model.container_dns import Upstream
-from plait.net import namespaces, reexec
-from plait.net.process_id import ProcessId
-from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
-from plait.tasks import wait_at_most
+from plait.model.engines.container_dns import Upstream
+from plait.net.devices import namespaces
+from plait.net.processes import reexec
+from plait.net.processes.process_id import ProcessId
+from plait.net.transport.unix_socket import SocketUnusable, bound_at, sole_owner
+from plait.runtime.tasks import wait_at_most
 from plait.wire.dns import PORT
 from plait.wire.errors import MalformedMessage
 

@@ -21,8 +21,8 @@ from plait.features.dns.docker_relay import DockerRelay
 from plait.features.dns.resolver.first_answers import AskDocker, FirstAnswers
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.servers import AT_ONCE, MAX_QUESTION_BYTES, converse, reply
-from plait.net.dns_redirect import Ports, Redirect
-from plait.net.reexec import inherited_socket
+from plait.net.containers.dns_redirect import Ports, Redirect
+from plait.net.processes.reexec import inherited_socket
 
 MAX_CONNECTIONS = 2048
 """The limit for one container. Further ones are closed: in the backlog they would block the relay's own."""

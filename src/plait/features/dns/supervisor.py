@@ -43,10 +43,10 @@ from plait.features.dns.resolver.protocol import (
     whole,
 )
 from plait.features.dns.resolver.resolver import Settings
-from plait.model.fault_kinds import DNS_CROWDED
-from plait.net import namespaces
-from plait.retry import Retry
-from plait.tasks import next_tick, until_one_ends
+from plait.model.health.fault_kinds import DNS_CROWDED
+from plait.net.devices import namespaces
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import next_tick, until_one_ends
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")

@@ -10,5 +10,5 @@ connections.py    the addresses that open connections use
 bypass.py         the ports that ask other DNS servers, for `plait status`
 options.py        how long an address outlasts its TTL
 
-The core has `Rule.domain` (`model/domains.py`), and `features/dns` refuses the names that no rule allows.
+The core has `Rule.domain` (`security/domains.py`), and `features/dns` refuses the names that no rule allows.
 """

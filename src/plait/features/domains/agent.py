@@ -1,6 +1,6 @@
 """Learns the addresses of domains from the resolver, and removes them when they have expired.
 
-Rule 1: an address belongs to a security group and a domain. `model/openings.py` decides which count.
+Rule 1: an address belongs to a security group and a domain. `model/security/openings.py` decides which count.
 Rule 2: an address expires a grace period after its TTL and its last connection. Where connections can't be
 listed (under a controller, in a stateless group), each port that has resolved it counts as a connection.
 Rule 3: at a limit, the oldest unused addresses whose TTL has ended are removed. If there are none, the answer
@@ -30,18 +30,18 @@ from plait.features.domains.own_addresses import OwnAddressFollower
 from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import covering
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import FaultKind
-from plait.model.openings import opening
-from plait.model.policy import Action, Group, Rule
-from plait.model.slots import slots_of
-from plait.model.verdict import resolvable
+from plait.model.health.faults import FaultKind
+from plait.model.security.domains import covering
+from plait.model.security.openings import opening
+from plait.model.security.policy import Action, Group, Rule
+from plait.model.security.slots import slots_of
+from plait.model.security.verdict import resolvable
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
-from plait.net.appctl import AppctlError
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.appctl import AppctlError
+from plait.net.ovs.vswitch.types import USERSPACE
+from plait.net.transport.stream import Unreachable
 from plait.protocols.token_buckets import TokenBuckets
 
 log = structlog.get_logger("plait.policy")

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from plait.intent.errors import some
-from plait.model.dhcp_options import options_for
-from plait.model.docker import is_of_docker
+from plait.model.engines.docker import is_of_docker
 from plait.model.entities import Port, Subnet
-from plait.model.faults import Fault, FaultKind
-from plait.model.host_address import LINK_LOCAL_V6, RESOLVERS, dns_addresses
+from plait.model.health.faults import Fault, FaultKind
+from plait.model.networks.dhcp_options import options_for
+from plait.model.networks.host_address import LINK_LOCAL_V6, RESOLVERS, dns_addresses
 from plait.model.view.lens import Lens
 
 KINDS = frozenset({"domain rules", "ports of group", "port", "subnet"})

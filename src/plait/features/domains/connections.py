@@ -3,7 +3,7 @@
 import re
 from collections.abc import Set
 
-from plait.net.appctl import KERNEL_DATAPATH, USERSPACE_DATAPATH, appctl
+from plait.net.ovs.appctl import KERNEL_DATAPATH, USERSPACE_DATAPATH, appctl
 
 _CONNECTION = re.compile(r"^\w+,orig=\(src=[^,]+,dst=([^,)]+).*,zone=(\d+)", re.MULTILINE)
 

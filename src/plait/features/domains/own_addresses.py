@@ -8,12 +8,12 @@ from contextlib import suppress
 from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.features.domains.view import OF_GROUP, own_addresses
-from plait.model.domains import is_public, with_public_addresses
 from plait.model.entities import LiveHost
-from plait.model.openings import OwnAddresses
+from plait.model.security.domains import is_public, with_public_addresses
+from plait.model.security.openings import OwnAddresses
 from plait.model.view.records import Key
-from plait.net.netlink import all_addresses, subscribe_to_addresses
-from plait.tasks import notices
+from plait.net.ip.netlink import all_addresses, subscribe_to_addresses
+from plait.runtime.tasks import notices
 
 QUIET_S = 1.0
 """The shortest time between two passes, because each container that starts causes one."""

@@ -6,8 +6,8 @@ import msgspec
 
 from plait.features import FeatureKey
 from plait.model.entities import LiveHost, Network, Port, Subnet
-from plait.model.openings import OwnAddresses
-from plait.model.policy import domain_set
+from plait.model.security.openings import OwnAddresses
+from plait.model.security.policy import domain_set
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key

@@ -20,7 +20,7 @@ from plait.features.encryption.mesh import Mesh
 from plait.features.encryption.questions import TUNNELS
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
-from plait.model.mesh import MIGRATION_COMPONENT
+from plait.model.underlay.mesh import MIGRATION_COMPONENT
 from plait.model.view.records import Key
 from plait.store import keys
 from plait.store.api import StoreError

@@ -12,9 +12,9 @@ from plait.agent.options.config import Config
 from plait.agent.punts.screened import REPORTED_S
 from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.model.entities import LiveHost
-from plait.model.fault_kinds import UNGRANTED_PACKETS
-from plait.model.mesh import CALLBACK_PORTS, QUESTIONS_PORT
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.health.fault_kinds import UNGRANTED_PACKETS
+from plait.model.underlay.mesh import CALLBACK_PORTS, QUESTIONS_PORT
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 from plait.model.view.records import Tunnels
 from plait.wire.internet import PROTO_GRE
 

@@ -26,14 +26,14 @@ from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import MEET, RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
-from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
 from plait.model.messages import socket_text
-from plait.net import programs, reexec
-from plait.net.process_id import ProcessId
-from plait.net.source_address import source_towards
-from plait.net.wireguard import DeviceState, Peer
-from plait.retry import Retry
-from plait.tasks import until_one_ends
+from plait.model.underlay.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
+from plait.net.devices.wireguard import DeviceState, Peer
+from plait.net.ip.source_address import source_towards
+from plait.net.processes import programs, reexec
+from plait.net.processes.process_id import ProcessId
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends
 
 if TYPE_CHECKING:
     from plait.features.encryption.mesh import Mesh

@@ -21,7 +21,7 @@ from enum import StrEnum
 import msgspec
 
 from plait.model.checks import Invalid
-from plait.model.mesh import MeshHost, public_key
+from plait.model.underlay.mesh import MeshHost, public_key
 
 
 class Phase(StrEnum):

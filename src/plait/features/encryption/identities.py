@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from plait.model.entities import LiveHost
-from plait.model.mesh import MeshHost, holders
+from plait.model.underlay.mesh import MeshHost, holders
 
 
 class Identities:

@@ -30,14 +30,14 @@ from plait.intent.errors import IntentError
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_MTU_BYTES, LiveHost
-from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost
 from plait.model.messages import socket_text
-from plait.net import own_addresses
-from plait.net.appctl import AppctlError
-from plait.net.files import read_secret, write_secret
-from plait.net.host_services import digest_of
-from plait.net.threads import to_its_end
-from plait.retry import Retry
+from plait.model.underlay.mesh import IN_FRAGMENTS, Encryption, MeshHost
+from plait.net.devices.host_services import digest_of
+from plait.net.disk.files import read_secret, write_secret
+from plait.net.ip import own_addresses
+from plait.net.ovs.appctl import AppctlError
+from plait.runtime.retry import Retry
+from plait.runtime.threads import to_its_end
 from plait.store.api import Store, StoreError
 from plait.store.frozen import UnlessFrozen
 

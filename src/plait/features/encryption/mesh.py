@@ -50,28 +50,30 @@ from plait.features.encryption.rotation import Detours, InstalledMesh, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.domains import with_public_addresses
+from plait.model.cluster.grants import CONFINES, Confinement
+from plait.model.cluster.membership import Admission
 from plait.model.entities import LiveHost
-from plait.model.grants import CONFINES, Confinement
-from plait.model.membership import Admission
-from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.model.messages import Message
+from plait.model.security.domains import with_public_addresses
+from plait.model.underlay.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.model.view.records import Key
 from plait.model.view.screening import believed, objection_to
-from plait.net import link_notices, links, netlink, nftables, own_addresses, wireguard
-from plait.net.appctl import AppctlError
-from plait.net.namespaces import NamespaceUnusable
-from plait.net.stream import Unreachable
-from plait.net.threads import to_its_end
-from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import SwitchMisconfigured, Underlay
-from plait.net.wireguard import DeviceState, Peer
+from plait.net.devices import link_notices, links, wireguard
+from plait.net.devices.namespaces import NamespaceUnusable
+from plait.net.devices.wireguard import DeviceState, Peer
+from plait.net.ip import netlink, own_addresses
+from plait.net.netfilter import nftables
+from plait.net.ovs.appctl import AppctlError
+from plait.net.ovs.vswitch.connection import Vswitch
+from plait.net.ovs.vswitch.types import SwitchMisconfigured, Underlay
+from plait.net.transport.stream import Unreachable
 from plait.reach.opening import Plane
-from plait.retry import LAST_RETRY_S, Retry
+from plait.runtime.retry import LAST_RETRY_S, Retry
+from plait.runtime.tasks import next_tick, notices, until_one_ends, wait_at_most
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.tasks import next_tick, notices, until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.mesh")
 

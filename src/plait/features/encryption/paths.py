@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from zlib import crc32
 
-from plait.model.domains import is_public
-from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
 from plait.model.recent import memo
+from plait.model.security.domains import is_public
+from plait.model.underlay.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
 
 RELAYS_TRIED = 3
 

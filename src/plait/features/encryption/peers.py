@@ -17,8 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.features.encryption.paths import Usable, endpoints
-from plait.model.mesh import MeshHost
-from plait.net.wireguard import Peer, PeerState
+from plait.model.underlay.mesh import MeshHost
+from plait.net.devices.wireguard import Peer, PeerState
 
 KEEPALIVE_S = 25
 """NATs forget UDP after 30 s or more (wg(8), PersistentKeepalive)."""

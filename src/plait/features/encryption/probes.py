@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from plait.features.encryption.questions import ECHO, Questions
-from plait.model.mesh import endpoint
+from plait.model.underlay.mesh import endpoint
 
 ECHO_WITHIN_S, LISTEN_S = 1.0, 3.0
 _MOST_LISTENERS = 32

@@ -15,7 +15,7 @@ import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from plait.model.mesh import QUESTIONS_PORT
+from plait.model.underlay.mesh import QUESTIONS_PORT
 
 WHERE = "where"
 RELAY = "relay"

@@ -35,16 +35,16 @@ from plait.features.encryption.peers import PeerLiveness
 from plait.features.encryption.questions import DETOUR, Questions
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
-from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S, QUESTIONS_PORT, KeyRequest, MeshHost
 from plait.model.messages import Message
-from plait.net import wireguard
-from plait.net.threads import to_its_end
-from plait.net.wireguard import DeviceState, Peer
+from plait.model.underlay.mesh import KEY_COMPONENT, KEY_LASTS_S, QUESTIONS_PORT, KeyRequest, MeshHost
+from plait.net.devices import wireguard
+from plait.net.devices.wireguard import DeviceState, Peer
 from plait.reach.refusals import Refusals
+from plait.runtime.tasks import until_one_ends, wait_at_most
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import follow_record
-from plait.tasks import until_one_ends, wait_at_most
 
 if TYPE_CHECKING:
     from plait.features.encryption.mesh import Mesh

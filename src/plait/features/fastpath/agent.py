@@ -32,10 +32,10 @@ from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes
 from plait.features.fastpath.wires import Wires
 from plait.model.entities import KERNEL_FORWARDS, LiveHost
-from plait.net.appctl import AppctlError, appctl
-from plait.net.openflow import OpenFlowConnection
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import PortIo, Underlay
+from plait.net.ovs.appctl import AppctlError, appctl
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.vswitch.types import PortIo, Underlay
+from plait.net.transport.stream import Unreachable
 
 if TYPE_CHECKING:
     from plait.features.fastpath.kernel.agent import KernelFastPath

@@ -25,21 +25,21 @@ from plait.apps.ingress import egress_gateways
 from plait.apps.qos import dscp
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
-from plait.model import qos
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.faults import FaultKind
-from plait.model.segments import place_of
+from plait.model.health.faults import FaultKind
+from plait.model.networks import qos
+from plait.model.networks.segments import place_of
+from plait.model.routing.external import FloatingAddress
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
-from plait.net import links
-from plait.net.links import LinkState, LinkUnusable
-from plait.net.netlink_messages import request_changes
-from plait.net.threads import to_its_end
-from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
-from plait.retry import Retry
-from plait.tasks import wait_at_most
+from plait.net.devices import links
+from plait.net.devices.links import LinkState, LinkUnusable
+from plait.net.ip.netlink_messages import request_changes
+from plait.net.ovs.vswitch.types import PlugFailure, PlugRequest, PortIo
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
+from plait.runtime.threads import to_its_end
 
 if TYPE_CHECKING:
     from plait.features.fastpath.bpf.programs import Programs

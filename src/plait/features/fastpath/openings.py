@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.features.fastpath.bpf.veth import BEHIND_CUTTER
-from plait.model.policy import Action, Group, Rule
+from plait.model.security.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
-from plait.tasks import wait_at_most
+from plait.runtime.tasks import wait_at_most
 
 if TYPE_CHECKING:
     from plait.features.fastpath.bpf.programs import Programs

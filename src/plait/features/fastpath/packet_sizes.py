@@ -1,4 +1,4 @@
-"""Larger packets between containers of this host, by which one stream carries more; see net/packet_sizes.
+"""Larger packets between containers of this host, by which one stream carries more; see devices/packet_sizes.
 
     an endpoint sends bulk to others here, and none to elsewhere --> its packets may be larger
     it sends bulk to elsewhere                                   --> they may not
@@ -16,8 +16,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from plait.agent.part import Part
-from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
-from plait.net.threads import to_its_end
+from plait.net.devices.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
+from plait.runtime.threads import to_its_end
 
 if TYPE_CHECKING:
     from plait.features.fastpath.bpf.programs import Programs

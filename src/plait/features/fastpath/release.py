@@ -8,7 +8,7 @@ from contextlib import suppress
 from plait.features.fastpath.bpf import guard
 from plait.features.fastpath.bpf.libbpf import detach
 from plait.features.fastpath.kernel.programs import ENTERING, LEAVING
-from plait.net.namespaces import NamespaceUnusable, output, run
+from plait.net.devices.namespaces import NamespaceUnusable, output, run
 
 _CLSACT = re.compile(r"^qdisc clsact \S+ dev (\S+)(.*)", re.MULTILINE)
 """In the text of tc(8), because its JSON is malformed for some other qdiscs in some versions."""

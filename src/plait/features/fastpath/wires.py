@@ -18,8 +18,8 @@ from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf.veth import ensure_cutter
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
-from plait.net.links import LinkUnusable
-from plait.net.vswitch.types import Underlay
+from plait.net.devices.links import LinkUnusable
+from plait.net.ovs.vswitch.types import Underlay
 
 if TYPE_CHECKING:
     from plait.features.fastpath.bpf.programs import Programs

@@ -32,12 +32,12 @@ from plait.features.forward.view import FORWARD_KEY, ForwardedPort
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.networks.host_address import LINK_LOCAL_V4
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
-from plait.net import links
-from plait.net.threads import to_its_end
-from plait.tasks import until_one_ends
+from plait.net.devices import links
+from plait.runtime.tasks import until_one_ends
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.forward")
 

@@ -24,8 +24,8 @@ from plait.features.forward.relay import DATA, END, READY, Broken, Channel, Stre
 from plait.features.forward.spec import PATH, tcp_port
 from plait.features.forward.target import Target, resolve
 from plait.operations.operation import Context
+from plait.runtime.tasks import until_one_ends
 from plait.store.api import Store
-from plait.tasks import until_one_ends
 
 MAX_CONNECTIONS_OF_TOKEN = 128
 """Half of a token's open requests, so that its commands still work."""

@@ -27,9 +27,9 @@ from plait.features.forward.target import Target, resolve
 from plait.intent.errors import IntentError
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.mesh import CALLBACK_PORTS
-from plait.net import sockets
-from plait.net.source_address import source_towards
+from plait.model.underlay.mesh import CALLBACK_PORTS
+from plait.net.ip.source_address import source_towards
+from plait.net.transport import sockets
 from plait.store.api import Put, Store
 from plait.store.keys import KeyPattern
 from plait.store.lease import LeaseKeeper

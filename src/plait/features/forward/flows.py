@@ -19,7 +19,7 @@ from plait.flows.address_numbers import prefix_match
 from plait.flows.alias import CHECK_PORTS
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
-from plait.model.host_address import checked_from
+from plait.model.networks.host_address import checked_from
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP
 from plait.wire.openflow.actions import apply, goto, instructions

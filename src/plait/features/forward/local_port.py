@@ -14,7 +14,7 @@ from plait.api.problems import EXPECTED
 from plait.features.forward.relay import Channel, Relay, reset_on_close
 from plait.features.forward.spec import LOOPBACK, ForwardSpec
 from plait.model.checks import Invalid
-from plait.net import sockets
+from plait.net.transport import sockets
 
 _ATTEMPTS = 8
 """Attempts to find a port that is free at all addresses."""

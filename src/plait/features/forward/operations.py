@@ -58,7 +58,7 @@ def forward(session: Session, specs: Sequence[ForwardSpec]) -> None:
 
 async def _forward(session: Session, specs: Sequence[ForwardSpec]) -> None:
     from plait.features.forward.local_port import listening, serve
-    from plait.tasks import until_one_ends
+    from plait.runtime.tasks import until_one_ends
 
     def report(line: str) -> None:
         session.remark(f"plait: {line}")

@@ -25,7 +25,7 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any
 
-from plait.tasks import until_one_ends
+from plait.runtime.tasks import until_one_ends
 
 DATA, EOF, HEARTBEAT, END, READY = b"d", b"e", b"h", b"x", b"r"
 MAX_PAYLOAD_BYTES = 1 << 16

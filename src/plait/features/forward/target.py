@@ -2,7 +2,7 @@
 
     NAME                      a port or service of the project, by its name or id
     NAME, NAME.NETWORK        otherwise its DNS name: a container's name, its Compose service, an alias
-    PROJECT/SERVICE           otherwise any name of containers (`model/containers.py`)
+    PROJECT/SERVICE           otherwise any name of containers (`model/engines/containers.py`)
     port/NAME, service/NAME   only that kind
 
 An address is no target, so nothing but the project's own endpoints can be reached. Nor is a device or a
@@ -23,12 +23,13 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.suggestions import with_suggestion
 from plait.intent.ports.port_status import read_statuses, state_of
 from plait.intent.services.service_state import read_state
-from plait.model import checks, host_uplink
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.containers import container_key
-from plait.model.dns_names import has_name
+from plait.model.engines.containers import container_key
 from plait.model.entities import MORE_ALIASES, LiveHost, Network, Port
-from plait.model.policy import Protocol
+from plait.model.networks.dns_names import has_name
+from plait.model.routing import host_uplink
+from plait.model.security.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.store import keys
 from plait.store.api import Store

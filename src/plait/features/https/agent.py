@@ -29,12 +29,12 @@ from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.plugging import read_call
 from plait.model import formats
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost
-from plait.model.grants import Confinement
 from plait.model.messages import Message
-from plait.net.files import write_secret
-from plait.net.namespaces import NamespaceUnusable
-from plait.retry import Retry
+from plait.net.devices.namespaces import NamespaceUnusable
+from plait.net.disk.files import write_secret
+from plait.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from plait.features.https.proxy.proxy import Proxy

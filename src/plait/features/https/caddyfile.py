@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from plait.features.https.proxy.caddy import printable
 from plait.features.https.settings import CustomSite
 from plait.model.checks import Invalid
-from plait.net import programs
+from plait.net.processes import programs
 
 _TIMEOUT_S = 60
 

@@ -18,9 +18,9 @@ from plait.cli.commands import local_command
 from plait.cli.session import Session, shared_options, socket_option
 from plait.features.https import syntax
 from plait.features.https.settings import LETS_ENCRYPT, ProxySettings
-from plait.input_file import read_pem, read_text
 from plait.model.checks import Invalid
 from plait.operations.results import Result, named
+from plait.runtime.input_file import read_pem, read_text
 
 _STARTS_WITHIN_S = 20
 _CERTIFICATES_A_WEEK = 5

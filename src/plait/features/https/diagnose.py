@@ -9,8 +9,8 @@ from plait.features import Placed
 from plait.features.https.model import GROUP, HttpRoute
 from plait.features.https.paths import read_backends, sites_of
 from plait.model.entities import Entity, Port
+from plait.model.security.sites import Site
 from plait.model.services import Service
-from plait.model.sites import Site
 from plait.store import keys
 from plait.store.api import Store
 

@@ -1,7 +1,7 @@
 """The faults of sites and of proxies."""
 
-from plait.model.fault_kinds import HOST_FAILURES
-from plait.model.faults import FaultKind
+from plait.model.health.fault_kinds import HOST_FAILURES
+from plait.model.health.faults import FaultKind
 
 JOURNAL = "'journalctl -u plait-proxy'"
 

@@ -13,7 +13,7 @@ from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.lookup.names import network_of_port
 from plait.model.checks import Invalid
-from plait.model.containers import listed_name
+from plait.model.engines.containers import listed_name
 from plait.model.entities import Port
 from plait.model.services import Service
 from plait.store import keys

@@ -24,9 +24,9 @@ from plait.intent import Intent, NotFound
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_deletion
 from plait.intent.errors import IntentError
 from plait.intent.label_objects import Census, read_census
-from plait.model.applications import Application
 from plait.model.checks import Invalid
-from plait.model.label_needs import services_named
+from plait.model.compose.applications import Application
+from plait.model.engines.label_needs import services_named
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.reads import read_item, readable

@@ -3,7 +3,7 @@
 from plait.agent.options.config import Config
 from plait.features.https import unit
 from plait.features.https.settings import namespace_of, settings_file, unfinished_file
-from plait.net import namespaces
+from plait.net.devices import namespaces
 
 
 def remove(config: Config) -> None:

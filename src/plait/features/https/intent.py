@@ -36,10 +36,10 @@ from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
-from plait.model.applications import project_option
+from plait.model.cluster.reachability import not_lost
 from plait.model.codec import decode
+from plait.model.compose.applications import project_option
 from plait.model.entities import Port
-from plait.model.reachability import not_lost
 from plait.model.services import Service
 from plait.store import keys, screened
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store

@@ -29,8 +29,8 @@ from plait.intent.label_objects import end_unused
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.faults import Fault
-from plait.model.policy import Protocol
+from plait.model.health.faults import Fault
+from plait.model.security.policy import Protocol
 from plait.model.services import Service, ServicePort
 
 MAX_NAMES = 12

@@ -10,10 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.features.https import syntax
-from plait.model import checks, host_uplink
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
-from plait.model.policy import Protocol
+from plait.model.routing import host_uplink
+from plait.model.security.policy import Protocol
 from plait.model.services import Service, ServicePort
 
 DEVICES_GROUP = "plait-device-sites"

@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from plait.features.https.model import RESTRICTED, HttpRoute
-from plait.model.label_needs import LabelReport
+from plait.model.engines.label_needs import LabelReport
 
 
 def enclosing_names(name: str) -> Iterator[str]:

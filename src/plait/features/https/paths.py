@@ -9,8 +9,8 @@ from plait.features.https.intent import HttpRoutes
 from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, HttpRoute, port_of, tcp_port
 from plait.features.https.syntax import DEVICES
 from plait.model.checks import Invalid
+from plait.model.security.sites import Site
 from plait.model.services import Backend, Service
-from plait.model.sites import Site
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_objects, readable

@@ -66,7 +66,7 @@ def unfinished_file(config: "Config") -> Path:
 
 def namespace_of(config: "Config") -> str:
     """Return the name of the proxy's network namespace."""
-    from plait.net.host_services import digest_of  # Listings import this module.
+    from plait.net.devices.host_services import digest_of  # Listings import this module.
 
     return f"plait-proxy-{digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)}"
 

@@ -18,11 +18,11 @@ from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
 from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
-from plait.model.causes import on_hosts
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Network, Port
-from plait.model.faults import Fault
-from plait.model.policy import Group, Protocol
+from plait.model.health.causes import on_hosts
+from plait.model.health.faults import Fault
+from plait.model.security.policy import Group, Protocol
 from plait.model.services import Backend, Service
 from plait.store import keys, screened
 from plait.store.api import Store

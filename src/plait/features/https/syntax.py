@@ -8,7 +8,7 @@ from ipaddress import ip_interface
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import punycode
+from plait.model.security.domains import punycode
 
 MAX_NAME = 239
 """Characters of a host name. The DNS allows 253, but Caddy's file issue_cert_NAME.lock must fit in 255."""

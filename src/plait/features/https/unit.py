@@ -15,8 +15,8 @@ from plait.cluster.files import write
 from plait.cluster.steps import Say
 from plait.features.https.proxy import caddy_config
 from plait.features.https.settings import ProxySettings
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import namespaces
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.net.devices import namespaces
 
 UNIT = "plait-proxy.service"
 CONFIGURATION = Path("/etc/plait-proxy")

@@ -15,9 +15,9 @@ from plait.intent import Intent, IntentError, NotFound
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.policy import Protocol
-from plait.model.sites import Site
-from plait.model.topology import span
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
+from plait.model.security.sites import Site
 from plait.store.api import Store
 
 _NO_ANSWER = (

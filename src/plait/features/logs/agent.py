@@ -27,7 +27,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.logs import DockerLogs, refusal_of
-from plait.tasks import until_one_ends
+from plait.runtime.tasks import until_one_ends
 
 log = structlog.get_logger("plait.logs")
 

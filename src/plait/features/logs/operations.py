@@ -121,7 +121,7 @@ async def _by_store(session: Session, query: LogQuery) -> AsyncGenerator[Event |
     from plait.features.logs.reading import Reading
     from plait.features.logs.target import select
     from plait.intent.cluster.containers import Scope
-    from plait.tasks import closed_after
+    from plait.runtime.tasks import closed_after
 
     async with closed_after(session.store) as store:
         selection = await select(store, query.names, Scope(session.project, is_admin=True))

@@ -24,9 +24,9 @@ from plait.features.logs.records import LARGEST_NUMBER, LogRequest, OpenedLog, r
 from plait.features.logs.target import Selection, Source, sending_host
 from plait.intent.errors import IntentError, NotUp
 from plait.model.checks import Invalid
-from plait.model.container_records import DOCKER
+from plait.model.engines.container_records import DOCKER
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store.api import Store, StoreDenied, StoreError
-from plait.tasks import until_one_ends, wait_at_most
 from plait.wire.errors import MalformedMessage
 
 MAX_CONTAINERS = 128

@@ -22,7 +22,7 @@ from plait.intent.cluster.containers import Scope, read_containers
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, some
 from plait.model import checks
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.messages import Message
 from plait.model.typos import misspelt

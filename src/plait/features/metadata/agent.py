@@ -34,13 +34,13 @@ from plait.features.metadata.options import MetadataOptions
 from plait.features.metadata.view import METADATA_KEY, MetadataAddresses
 from plait.flows.alias import ofport_of_alias
 from plait.model.entities import Port
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
-from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
+from plait.net.http.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.protocols.lease import offers_default_route, router_of
 from plait.protocols.subnets import with_resolvers
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from plait.features.metadata.documents import Guest, GuestInterface

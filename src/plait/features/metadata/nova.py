@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 import msgspec
 import structlog
 
-from plait.net import http_client
-from plait.net.http_server import HttpResponse
+from plait.net.http import http_client
+from plait.net.http.http_server import HttpResponse
 
 log = structlog.get_logger("plait.metadata")
 

@@ -11,12 +11,12 @@ import click
 from plait.api.resource import ApiExtension, P, Resource
 from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata, MetadataSettings, ssh_key
 from plait.fields.table import NamedRow
-from plait.input_file import read_bytes
 from plait.intent import Intent
 from plait.operations.objects import Settings, replaces_lists
 from plait.operations.operation import Context, Operations, UsageError, Work, names_of
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result, detailed, named
+from plait.runtime.input_file import read_bytes
 
 if TYPE_CHECKING:
     from plait.api.access.audit import Edit

@@ -36,11 +36,11 @@ from plait.model.entities import LiveHost, Network, Port, PortState
 from plait.model.messages import Message
 from plait.model.view.records import Attachment, PeerPorts, PeerStates, Throttle
 from plait.model.view.view import METER
-from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.net.vswitch.types import USERSPACE
-from plait.retry import Retry
+from plait.net.http.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.vswitch.types import USERSPACE
+from plait.runtime.retry import Retry
 from plait.store.api import StoreError
 from plait.wire.openflow.multipart import MeterStats
 

@@ -9,9 +9,9 @@ from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
 from plait.intent.lookup import names
-from plait.model.collectors import collector
 from plait.model.entities import Port
 from plait.model.messages import Message
+from plait.model.underlay.collectors import collector
 from plait.store import keys
 from plait.store.reads import read_objects
 

@@ -28,9 +28,9 @@ from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
-from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Transport
-from plait.model.qos import TrafficDirection
+from plait.model.networks.qos import TrafficDirection
+from plait.model.underlay.collectors import Collector
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_GRE, PROTO_UDP

@@ -23,10 +23,10 @@ from plait.intent.errors import Full
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects, given
-from plait.model import collectors
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.numbers import Space
+from plait.model.underlay import collectors
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision
 

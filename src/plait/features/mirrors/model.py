@@ -13,8 +13,8 @@ import msgspec
 from plait.features import FeatureKey
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.collectors import Collector, collector
 from plait.model.entities import DEFAULT_PROJECT, MAX_VNI, Entity, Port, ProjectObject
+from plait.model.underlay.collectors import Collector, collector
 
 MIRRORS_ON = FeatureKey("mirrors on")
 """A view's sets of the mirrors that concern each network."""

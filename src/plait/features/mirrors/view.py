@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from plait.features import FeatureKey
 from plait.features.mirrors.model import MIRRORS_ON, Mirroring
-from plait.model.collectors import Collector
 from plait.model.entities import Port
+from plait.model.underlay.collectors import Collector
 from plait.model.view.indexes import Members
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens

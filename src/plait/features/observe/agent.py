@@ -28,12 +28,12 @@ from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.observation import LEASE_S, MIN_INTERVAL_S, Observation, Stage
+from plait.model.health.observation import LEASE_S, MIN_INTERVAL_S, Observation, Stage
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, Observed
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.retry import Retry
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow

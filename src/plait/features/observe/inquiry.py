@@ -28,11 +28,11 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.policy.labels import labels
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
-from plait.model.docker import has_lasting_name
+from plait.model.engines.docker import has_lasting_name
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.membership import Admission
-from plait.model.observation import (
+from plait.model.health.observation import (
     LEASE_S,
     MAX_OBSERVATIONS,
     MAX_OF_PROJECT,
@@ -47,7 +47,7 @@ from plait.model.observation import (
     Selector,
     Stage,
 )
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys, screened
 from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store, StoreDenied
 from plait.store.follow import Changes, Followed, Full

@@ -14,7 +14,7 @@ from plait.diagnose.path import address_of
 from plait.diagnose.tracing import MAC_OUTSIDE, Probe, TraceVerdict
 from plait.features.observe.inquiry import NameCache, inquire
 from plait.intent.errors import IntentError
-from plait.model.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict
+from plait.model.health.observation import Hop, LiveProbe, Reason, Sample, Stage, Verdict
 from plait.store.api import Store
 from plait.wire.internet import ECHO_REPLY, ECHO_REPLY_V6, ETH_ARP, ND_NEIGHBOUR_SOLICITATION, TCP_RST
 

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from plait.features.dns.resolver.outside_answers import RefusedName, ResolvedName
 from plait.model.entities import Network, Port, Subnet
-from plait.model.host_address import any_resolver, resolver_of
-from plait.model.observation import Cause, End, Filter, Reason, Sample, Selector, Verdict
-from plait.model.policy import Direction, Protocol
+from plait.model.health.observation import Cause, End, Filter, Reason, Sample, Selector, Verdict
+from plait.model.networks.host_address import any_resolver, resolver_of
+from plait.model.security.policy import Direction, Protocol
 from plait.model.view.view import View
 from plait.wire.dns import PORT
 

@@ -25,8 +25,8 @@ from plait.features.observe.rows import (
 )
 from plait.intent.errors import counted, some
 from plait.model import spelling
-from plait.model.observation import Filter, Stage, Verdict
-from plait.model.policy import Protocol
+from plait.model.health.observation import Filter, Stage, Verdict
+from plait.model.security.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.operations.operation import Context, UsageError, names_of, operation
 from plait.operations.parameters import PORTS, SECONDS, ProtocolName, Written

@@ -14,9 +14,9 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import CAUSE, NETWORK, OUT_PORT, ROUTER, TAP
 from plait.intent.lookup.names import record_key
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.observation import Cause, End, Hop, LiveProbe, Reason, Sample, Verdict
-from plait.model.policy import Direction, Protocol
-from plait.model.routers import Router
+from plait.model.health.observation import Cause, End, Hop, LiveProbe, Reason, Sample, Verdict
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Direction, Protocol
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.model.view.view import View

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, TypedDict
 
 from plait.intent.errors import counted, some
+from plait.model.health.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sample, Verdict
 from plait.model.messages import socket_text
-from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sample, Verdict
-from plait.model.policy import Direction, kind_of_group
+from plait.model.security.policy import Direction, kind_of_group
 
 if TYPE_CHECKING:
     from plait.features.observe.inquiry import NameCache

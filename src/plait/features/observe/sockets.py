@@ -8,14 +8,14 @@ from functools import partial
 
 from plait.features.observe.packets import EndpointIndex
 from plait.model.entities import Network, Port
-from plait.model.observation import Cause, End, Reason, Sample, Verdict
-from plait.model.policy import Direction
+from plait.model.health.observation import Cause, End, Reason, Sample, Verdict
+from plait.model.security.policy import Direction
 from plait.model.services import Service
 from plait.model.view.records import Attachment
 from plait.model.view.view import View
-from plait.net.listeners import SocketEnd, client_connections, server_connections
-from plait.net.namespaces import inside
-from plait.net.threads import to_its_end
+from plait.net.containers.listeners import SocketEnd, client_connections, server_connections
+from plait.net.devices.namespaces import inside
+from plait.runtime.threads import to_its_end
 from plait.wire.internet import TCP_SYN
 
 

@@ -13,8 +13,7 @@ from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.names import ResolvedNames, refusal_sample
 from plait.features.observe.packets import EndpointIndex, TappedPacket, hop_of
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.observation import (
+from plait.model.health.observation import (
     Cause,
     End,
     Filter,
@@ -26,8 +25,9 @@ from plait.model.observation import (
     Stage,
     Verdict,
 )
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
-from plait.model.verdict import default_of
+from plait.model.routing.external import FloatingAddress
+from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
+from plait.model.security.verdict import default_of
 from plait.model.view.records import Observed
 from plait.model.view.view import METER, View
 from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_ACK, TCP_RST, TCP_SYN

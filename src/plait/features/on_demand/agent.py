@@ -23,10 +23,10 @@ from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import LOOKED_UP, NETWORK
 from plait.model.entities import ASKS, Network
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.services import Service
 from plait.model.view.records import Key
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.reach.opening import Plane
 from plait.wire.openflow.multipart import FlowStats
 from plait.wire.openflow.oxm import decode_match, match

@@ -21,11 +21,11 @@ from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Endpoint, Network
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.reach.api import Place
 from plait.store import keys
 from plait.store.api import Store, StoreError

@@ -52,7 +52,7 @@ from plait.flows.registers import (
     Register,
 )
 from plait.model.entities import Network
-from plait.model.lookups import LookupKind
+from plait.model.networks.lookups import LookupKind
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETH_EXPERIMENTAL

@@ -35,13 +35,13 @@ from plait.apps.l2 import forwarding_keys
 from plait.apps.resolve import responder_keys
 from plait.features.on_demand.lookups import lookup_of
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.records import Change, Key
 from plait.model.view.screening import confined_hosts
 from plait.reach.api import Place
 from plait.reach.records import rank_of
 from plait.reach.watch_events import endpoint_at
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, SharedSnapshots, Unavailable, follow, read_together

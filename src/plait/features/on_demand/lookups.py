@@ -21,19 +21,19 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.intent.lookup import names
 from plait.model.entities import MORE_ALIASES, Network, Port, ReachMode, Subnet
-from plait.model.lookups import LookupKind, Question
+from plait.model.networks.lookups import LookupKind, Question
+from plait.model.routing.topology import span
 from plait.model.services import Backend
-from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, mac_of_link_local
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.reach.api import Place
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import until_one_ends, wait_at_most
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, LeaseLost, Put, Revision, Store, StoreError
 from plait.store.lease import LeaseKeeper
 from plait.store.moving.records import commits
-from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.ask")
 

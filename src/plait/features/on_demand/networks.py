@@ -15,9 +15,9 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
 from plait.features.on_demand.inquiries import Inquiries, PinnedLookups
 from plait.model.entities import Endpoint, Network, Port, ReachMode
-from plait.model.external import Publication
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
-from plait.model.routers import Router
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.routing.external import Publication
+from plait.model.routing.routers import Router
 from plait.model.services import Service
 from plait.model.view.kinds import view_kinds
 from plait.model.view.needs import published_here

@@ -33,12 +33,12 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.intent.lookup import names
 from plait.model.entities import MIN_MTU_BYTES, Endpoint, LiveHost, Network
-from plait.model.lookups import LookupKind, Question
+from plait.model.networks.lookups import LookupKind, Question
 from plait.model.services import Service
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
-from plait.net.openflow_link import SwitchUnavailable
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.openflow import OpenFlowConnection
+from plait.net.ovs.openflow_link import SwitchUnavailable
+from plait.net.ovs.vswitch.types import USERSPACE
 from plait.protocols.unanswered import HELD_S
 from plait.reach.api import Place
 from plait.wire.conversation import decode_any

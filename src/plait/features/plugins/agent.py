@@ -12,7 +12,7 @@ from plait.features.plugins.options import PluginOptions
 from plait.features.plugins.view import Plugin, Plugins, outcomes
 from plait.intent.errors import counted
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import Fault, FaultKind
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
 

@@ -16,7 +16,7 @@ from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES, ICMP, IP_TYPES, LATER_FRAGMENT, Fields
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT, PASSED_PLUGINS, PLUGIN
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.plugin import MAX_RULES, Action, Rule, Stage
 from plait.wire.openflow.actions import apply, goto, instructions, resubmit, set_field

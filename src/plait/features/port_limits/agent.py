@@ -36,13 +36,13 @@ from plait.features.port_limits.tracker import KernelTracker
 from plait.flows.zones import nat_zone
 from plait.intent.errors import some
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 from plait.model.view.records import Attachment
-from plait.net import conntrack
-from plait.net.appctl import USERSPACE_DATAPATH, AppctlError, appctl
-from plait.net.stream import Unreachable
-from plait.net.vswitch.types import USERSPACE
-from plait.tasks import next_tick
+from plait.net.netfilter import conntrack
+from plait.net.ovs.appctl import USERSPACE_DATAPATH, AppctlError, appctl
+from plait.net.ovs.vswitch.types import USERSPACE
+from plait.net.transport.stream import Unreachable
+from plait.runtime.tasks import next_tick
 
 log = structlog.get_logger("plait.shares")
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from plait.intent.errors import some
 from plait.model.entities import Port
-from plait.model.faults import Fault, FaultKind
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.view.view import View
 
 SHOWN_S = 600

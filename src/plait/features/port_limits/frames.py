@@ -34,13 +34,13 @@ from plait.features.fastpath.links import FastPathLinks
 from plait.features.port_limits.drops import RecentDrops
 from plait.features.port_limits.fairness import have_several_owners
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key, ResolvedEndpoint
-from plait.net import link_notices, links
-from plait.net.threads import to_its_end
-from plait.net.vswitch.types import Underlay
-from plait.tasks import wait_at_most
+from plait.net.devices import link_notices, links
+from plait.net.ovs.vswitch.types import Underlay
+from plait.runtime.tasks import wait_at_most
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.shares")
 

@@ -14,7 +14,7 @@ from plait.agent.part import Part
 from plait.features.dns.resolver.resolver import RATE_PER_S
 from plait.features.port_limits.fairness import NEAR
 from plait.flows.punt import METER_OF, RESOLVER, Punt, rate_of
-from plait.model.faults import FaultKind
+from plait.model.health.faults import FaultKind
 
 SHOWN_S = 60.0
 _RATES = {int(reason): rate_of(reason) for reason in METER_OF.keys() - {Punt.DROPPED, Punt.LOG}}

@@ -15,12 +15,12 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.flows.zones import FIRST_SHARED_ZONE
-from plait.model.faults import Fault, FaultKind
-from plait.model.host_uplink import HAIRPIN_PORTS, PROXY
+from plait.model.health.faults import Fault, FaultKind
+from plait.model.routing.host_uplink import HAIRPIN_PORTS, PROXY
 from plait.model.view.lens import Lens
-from plait.net import conntrack
-from plait.net.conntrack import SourceNat
 from plait.net.host_uplink.ruleset import OWN_PORTS
+from plait.net.netfilter import conntrack
+from plait.net.netfilter.conntrack import SourceNat
 
 _NEAR = 0.6
 """The kernel tries 248 ports from uneven random starts, so it can fail once two thirds of a range are taken.

@@ -28,10 +28,10 @@ from plait.features.port_limits.flows import connection_limit_flows
 from plait.features.port_limits.meters import MeterLoad
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
 from plait.model.view.records import Attachment, Change, OwnMeter, Throttle
 from plait.model.view.view import View
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.openflow.multipart import FlowStats, MeterStats
 
 log = structlog.get_logger("plait.shares")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import structlog
 
-from plait.model.host_uplink import HAIRPIN_PORTS
+from plait.model.routing.host_uplink import HAIRPIN_PORTS
 
 log = structlog.get_logger("plait.shares")
 

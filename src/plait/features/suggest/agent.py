@@ -24,8 +24,8 @@ from plait.features.suggest.records import MAX_DROPS, REPORT, D, Drop, DropEnd, 
 from plait.flows.punt import Punt
 from plait.intent.lookup.names import record_key
 from plait.model.codec import encode
-from plait.model.domains import is_host_name
 from plait.model.entities import Port
+from plait.model.security.domains import is_host_name
 from plait.model.view.view import View
 from plait.store.api import Put, Store, StoreError
 from plait.store.reads import as_read, read_all, readable

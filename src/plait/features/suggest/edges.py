@@ -24,11 +24,12 @@ import msgspec
 from plait.features.devices.model import DEFAULT_GROUP
 from plait.features.https.model import DEVICES_GROUP
 from plait.features.observe.rows import EndRow, FlowRow
-from plait.model import checks, domains, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.observation import Verdict
-from plait.model.policy import CLOSED, IMPLICIT, Direction, Protocol
+from plait.model.health.observation import Verdict
+from plait.model.security import domains
+from plait.model.security.policy import CLOSED, IMPLICIT, Direction, Protocol
 
 PRIVATE = tuple(
     map(

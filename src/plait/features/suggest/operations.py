@@ -19,7 +19,7 @@ from plait.cli.session import Session
 from plait.features.suggest.parameters import RecordingFile
 from plait.intent import Intent
 from plait.intent.errors import IntentError
-from plait.net.files import replace_file
+from plait.net.disk.files import replace_file
 from plait.operations.operation import CommandError, Context, UsageError, operation
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Result

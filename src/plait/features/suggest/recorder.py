@@ -23,15 +23,15 @@ from plait.features.suggest.recording import EPHEMERAL, UNSEEN, Connection, Endp
 from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent
 from plait.intent.lookup.names import network_of_port
-from plait.model import domains
-from plait.model.applications import Mode
 from plait.model.codec import decode
-from plait.model.docker import has_lasting_name
+from plait.model.compose.applications import Mode
+from plait.model.engines.docker import has_lasting_name
 from plait.model.entities import Port, Subnet
-from plait.model.host_uplink import HAIRPIN_PORTS, PROXY, version_of
-from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
-from plait.model.openings import OwnAddresses, opening
-from plait.model.policy import Direction, Group, Protocol
+from plait.model.health.observation import End, Filter, Reason, Sample, Stage, Verdict
+from plait.model.routing.host_uplink import HAIRPIN_PORTS, PROXY, version_of
+from plait.model.security import domains
+from plait.model.security.openings import OwnAddresses, opening
+from plait.model.security.policy import Direction, Group, Protocol
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow

@@ -13,11 +13,12 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.features.suggest.edges import INTERNET, Edge, Kind, Member, Node
-from plait.input_file import document_text
 from plait.intent.errors import counted
-from plait.model import checks, domains, formats
+from plait.model import checks, formats
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security import domains
+from plait.model.security.policy import Protocol
+from plait.runtime.input_file import document_text
 
 MAX_CONNECTIONS, MAX_OF_NODE, MAX_ENDPOINTS = 20_000, 2_000, 10_000
 MAX_CLIENTS, MAX_EPHEMERAL, MAX_ADDRESSES = 32, 8, 8

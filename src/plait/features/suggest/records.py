@@ -6,11 +6,12 @@ from typing import Annotated, ClassVar, TypeVar
 
 import msgspec
 
-from plait.model import checks, domains
+from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import Entity
-from plait.model.grants import Confinement
-from plait.model.policy import Protocol
+from plait.model.security import domains
+from plait.model.security.policy import Protocol
 from plait.store import keys
 from plait.store.kinds import BUNDLED, LOCAL, RecordKind, screen_of
 

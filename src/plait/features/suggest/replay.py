@@ -16,8 +16,8 @@ from plait.intent.errors import counted
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import CutConnection
 from plait.manifest.plan.verdicts import Party, Place, ProjectJudge, Ruling, packets_of
-from plait.model.openings import OwnAddresses
-from plait.model.policy import Protocol
+from plait.model.security.openings import OwnAddresses
+from plait.model.security.policy import Protocol
 from plait.operations.results import Block, Headline
 
 

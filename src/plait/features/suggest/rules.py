@@ -23,8 +23,8 @@ from plait.features.suggest.recording import (
 from plait.intent.errors import counted, some
 from plait.manifest.text.reading import ADDITIVE
 from plait.manifest.text.yaml_text import to_yaml
-from plait.model import domains
 from plait.model.checks import Invalid
+from plait.model.security import domains
 
 _OF_PLAIT = "plait-"
 _MANY_SIBLINGS = 5

@@ -21,12 +21,12 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.policy.expected_drops import read_expected
 from plait.intent.policy.workloads import groups_by_workload
-from plait.model.applications import Application
+from plait.model.compose.applications import Application
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.expected_drops import SeenEnd
-from plait.model.faults import Fault, FaultKind
-from plait.model.policy import Group, Protocol
-from plait.model.verdict import name_refused_by
+from plait.model.health.faults import Fault, FaultKind
+from plait.model.security.expected_drops import SeenEnd
+from plait.model.security.policy import Group, Protocol
+from plait.model.security.verdict import name_refused_by
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable

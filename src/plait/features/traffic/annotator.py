@@ -10,7 +10,7 @@ from plait.features.traffic.directory import Directory, read_directory, read_rul
 from plait.features.traffic.remedy import RemedyRow, remedy_of
 from plait.features.traffic.rows import MembersRow, NodeFlowRow, NodeRow
 from plait.intent import Intent
-from plait.model.observation import Verdict
+from plait.model.health.observation import Verdict
 
 MAX_AGE_S = 5.0
 REST_PER_READ_S = 20

@@ -8,7 +8,7 @@ from plait.intent import Intent
 from plait.intent.policy.rules import rules_of
 from plait.intent.services.service_state import read_state
 from plait.model.entities import Port
-from plait.model.policy import Group, Rule
+from plait.model.security.policy import Group, Rule
 
 
 class Directory:

@@ -14,7 +14,7 @@ from plait.features.suggest.edges import fold, is_conclusive
 from plait.features.traffic.annotator import Annotator
 from plait.features.traffic.rows import FlowsRow, MembersRow, NodeFlowRow, NodesRow, TrafficAnswer
 from plait.intent.errors import counted, some
-from plait.model.observation import Filter
+from plait.model.health.observation import Filter
 from plait.operations.operation import Context, UsageError, operation
 from plait.operations.results import Block, Columns, Result, Table
 from plait.store.open import refuse_missing

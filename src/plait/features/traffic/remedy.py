@@ -16,9 +16,9 @@ from plait.features.suggest.edges import INTERNET, Edge, Kind, SuggestedRule, al
 from plait.features.traffic.directory import Directory
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.observation import Reason
-from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Protocol, Rule
-from plait.model.verdict import ECHO_REQUEST, Attempt, RemoteSets, judge
+from plait.model.health.observation import Reason
+from plait.model.security.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Protocol, Rule
+from plait.model.security.verdict import ECHO_REQUEST, Attempt, RemoteSets, judge
 
 _HTTPS = 443
 _BY_POLICY = (Reason.RULE, Reason.DEFAULT, Reason.NAME_REFUSED)

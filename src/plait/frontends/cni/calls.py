@@ -23,12 +23,12 @@ from plait.frontends.cni.request import (
 )
 from plait.frontends.engines.attaching import attach, network_of, without_aliases
 from plait.frontends.engines.labels import ContainerSettings, workload_of
-from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.plugging import read_call
+from plait.frontends.podman.container_config import PodmanLabels
 from plait.frontends.publishing import outside_of
 from plait.intent import Intent, IntentError, NotUp
 from plait.intent.errors import Stale
-from plait.net import links
+from plait.net.devices import links
 from plait.store import keys
 from plait.store.api import StoreError
 

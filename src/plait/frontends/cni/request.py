@@ -15,9 +15,9 @@ from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.host_uplink import listen_addresses
-from plait.model.policy import Protocol
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
+from plait.model.routing.host_uplink import listen_addresses
+from plait.model.security.policy import Protocol
 
 VERSIONS = ("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0")
 

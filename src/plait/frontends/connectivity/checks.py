@@ -18,7 +18,7 @@ from plait.frontends.attachment_spec import Attached
 from plait.frontends.connectivity import exchanges
 from plait.frontends.connectivity.exchanges import STREAM_BYTES, WrongAnswer
 from plait.intent.connectivity import ExternalAccess
-from plait.model.connectivity import (
+from plait.model.health.connectivity import (
     ALLOWED_PORT,
     CLIENT,
     DENIED_PORT,
@@ -32,7 +32,7 @@ from plait.model.connectivity import (
     Version,
     next_host,
 )
-from plait.net.namespaces import PrivateNamespace
+from plait.net.devices.namespaces import PrivateNamespace
 
 Exchange = Callable[[], Awaitable[object]]
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from struct import Struct
 
 from plait.model.checks import packed
-from plait.net.namespaces import PrivateNamespace
+from plait.net.devices.namespaces import PrivateNamespace
 from plait.protocols.identity import link_local
 from plait.wire import dhcp, dhcpv6, dns
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram

@@ -24,7 +24,8 @@ from plait.intent import Intent, PortSpec
 from plait.intent.connectivity import leftovers, read_ways, remove_leftovers
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.connectivity import (
+from plait.model.entities import LiveHost
+from plait.model.health.connectivity import (
     ALLOWED_PORT,
     CLIENT,
     DENIED_PORT,
@@ -39,10 +40,9 @@ from plait.model.connectivity import (
     Stage,
     project_of,
 )
-from plait.model.entities import LiveHost
-from plait.model.segments import physical_of
-from plait.net.namespaces import PrivateNamespace
-from plait.retry import Retry
+from plait.model.networks.segments import physical_of
+from plait.net.devices.namespaces import PrivateNamespace
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import LeaseId, Put, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow

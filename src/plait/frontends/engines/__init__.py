@@ -6,8 +6,6 @@ kept_networks a network that an operator has built on, and that survives `docker
 identity      who a container is, and which of its labels are its image's
 spared        containers that keep their images' labels after the upgrade, until their next start
 labels        settings in a container's labels
-podman        labels of podman's containers, which its plugins don't get; bolt: its older database
-podman_networks  podman's networks, whose removal it does not report; own_servers: its `--dns`
 containers    the record of a container, and the plan that follows from it
 reconciler    puts plans in force; backends: their services
 work_queue    runs and repeats all work on containers, and holds their problems

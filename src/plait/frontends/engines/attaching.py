@@ -11,7 +11,7 @@ from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, free_names
 from plait.frontends.engines.labels import ContainerSettings
 from plait.model.entities import Network
-from plait.model.restrictions import overlaid
+from plait.model.security.restrictions import overlaid
 
 
 async def network_of(site: Site, wanted: AttachmentSpec) -> Network:

@@ -25,14 +25,14 @@ from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.intent.services.service_spec import MAX_PORTS
 from plait.model.checks import Invalid
+from plait.model.engines.traefik import Labels, TraefikLabels, Version
 from plait.model.entities import FormerNames, OtherNames
-from plait.model.fault_kinds import CONTAINER_LIMIT
-from plait.model.faults import Fault
+from plait.model.health.fault_kinds import CONTAINER_LIMIT
+from plait.model.health.faults import Fault
 from plait.model.messages import Message, remedy_of
-from plait.model.policy import Group
-from plait.model.restrictions import Restrictions, Subject
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Restrictions, Subject
 from plait.model.services import Readiness
-from plait.model.traefik import Labels, TraefikLabels, Version
 
 REFUSED = "can't have what it asks for"
 

@@ -9,9 +9,10 @@ from functools import partial
 
 from plait.model.entities import Port
 from plait.model.view.view import View
-from plait.net import links, routing
-from plait.net.namespaces import inside
-from plait.net.threads import to_its_end
+from plait.net.devices import links
+from plait.net.devices.namespaces import inside
+from plait.net.ip import routing
+from plait.runtime.threads import to_its_end
 
 
 async def foreign_interfaces(view: View, namespace: str) -> dict[str, bool]:

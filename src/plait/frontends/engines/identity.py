@@ -22,8 +22,9 @@ from plait.agent.options.services import ImageLabels
 from plait.frontends.engines import labels
 from plait.frontends.engines.labels import ImageLabel
 from plait.intent.errors import some
-from plait.model import fault_kinds, traefik
-from plait.model.faults import Fault
+from plait.model.engines import traefik
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
 
 Labels = Mapping[str, str]

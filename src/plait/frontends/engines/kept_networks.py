@@ -17,8 +17,9 @@ from plait.intent.lookup.additions import own_router, routers_of
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.networks.detaching import take_off
 from plait.intent.networks.qos import QosChange, QosTarget
-from plait.model import addresses, checks
+from plait.model import checks
 from plait.model.entities import DEFAULT_PROJECT, EngineSettings, Network, Subnet, Transport
+from plait.model.networks import addresses
 
 T = TypeVar("T")
 _SETTINGS = ("domain", "dscp", "egress", "ingress", "mtu_bytes", "transport")

@@ -26,12 +26,12 @@ from plait.intent import Intent, Stale, domain_groups
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.label_objects import end_unused
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork, is_podman_id
+from plait.model.engines.docker import DockerNetwork, is_podman_id
+from plait.model.engines.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.entities import Network
-from plait.model.label_needs import LabelNeed, LabelReport, services_named
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.model.services import Service
-from plait.net.threads import to_its_end
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.reads import as_read, readable
@@ -274,11 +274,12 @@ class LabelNeeds:
             if (existing := set(filter(self._exists, needs))) != needs:
                 self._hold_stopped(id, existing)
             return True
-        from plait.frontends.engines import podman  # Most hosts have no podman.
+        # Most hosts have no podman.
+        from plait.frontends.podman.container_config import is_removed, storage_folders
 
         option = self._site.config.podman_storage
         with suppress(OSError, ValueError):  # The removal is unknown.
-            if await to_its_end(lambda: podman.is_removed(podman.storage_folders(option), id)):
+            if await to_its_end(lambda: is_removed(storage_folders(option), id)):
                 self._hold_stopped(id, ())
                 return True
         return False

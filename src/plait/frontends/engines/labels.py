@@ -28,13 +28,13 @@ from plait.intent.external.publishing import PortNumber, merged, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.compose.volumes import NO_DATA
+from plait.model.engines.traefik import VERSION, is_traefiks
 from plait.model.entities import Port
-from plait.model.faults import Fault
-from plait.model.host_uplink import listen_addresses
+from plait.model.health.faults import Fault
+from plait.model.routing.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
-from plait.model.traefik import VERSION, is_traefiks
 from plait.model.typos import misspelt
-from plait.model.volumes import NO_DATA
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 ROUTES, TRAEFIK = "plait.routes", "plait.traefik"

@@ -14,7 +14,7 @@ from plait.agent.frontend import Site
 from plait.frontends.attachment_spec import AttachmentSpec
 from plait.frontends.engines.containers import Container
 from plait.frontends.engines.labels import ContainerSettings
-from plait.model.container_records import (
+from plait.model.engines.container_records import (
     CNI,
     MAX_ENTRIES,
     MAX_TEXT,

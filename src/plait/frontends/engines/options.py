@@ -11,7 +11,7 @@ from plait.intent.networks.qos import QosChange
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, TransportChoice, check_mtu
-from plait.model.host_uplink import DEVICE, listen_addresses
+from plait.model.routing.host_uplink import DEVICE, listen_addresses
 from plait.model.typos import misspelt
 
 PROJECT = "plait.project"

@@ -33,14 +33,15 @@ from plait.intent.lookup.physical_networks import find_host_uplink, load_externa
 from plait.intent.networks.detaching import detach
 from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.ports.deletion import delete_ports
-from plait.model import addresses, checks
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import EngineSettings, LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import Publication
+from plait.model.networks import addresses
+from plait.model.routing.external import Publication
 from plait.model.view.view import View
-from plait.net.host_links import HostLinks
-from plait.net.links import Reached
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.links import Reached
 from plait.store import keys
 from plait.store.reads import read_below
 from plait.store.transaction import Abandoned, in_one_commit

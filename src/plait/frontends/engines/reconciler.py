@@ -45,17 +45,17 @@ from plait.intent import Intent, IntentError, Stale, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import MAX_ALIASES, PortSettings
-from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
-from plait.model.container_dns import ContainerDns
-from plait.model.dns_names import has_former_name
+from plait.model.engines.container_dns import ContainerDns
 from plait.model.entities import INDEXED_ALIASES, AddressPair, LiveHost, Network, Port
-from plait.model.faults import Fault
+from plait.model.health import components, fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message
-from plait.model.policy import PERSONAL, Group
+from plait.model.networks.dns_names import has_former_name
+from plait.model.security.policy import PERSONAL, Group
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
-from plait.net.threads import to_its_end
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Store, StoreError
 
@@ -261,11 +261,12 @@ class ContainerReconciler(Part):
         """Report a podman container's guests that lack their groups. podman calls no plugin for them."""
         if not (id := container.podman_id):
             return
-        from plait.frontends.engines import podman  # Most hosts have no podman.
+        # Most hosts have no podman.
+        from plait.frontends.podman.container_config import guests_of, storage_folders
 
         option = self._site.config.podman_storage
         try:
-            guests = await to_its_end(lambda: podman.guests_of(podman.storage_folders(option), id))
+            guests = await to_its_end(lambda: guests_of(storage_folders(option), id))
         except (OSError, ValueError) as error:
             faults = [components.fault_of("podman", f"the labels of pods can't be read ({error})")]
         else:

@@ -1,4 +1,4 @@
-"""A host's memory of its containers' restrictions. `model/restrictions.py` has the rules.
+"""A host's memory of its containers' restrictions. `model/security/restrictions.py` has the rules.
 
 All notes are in the replica's file, so a start needs no store:
 
@@ -18,12 +18,12 @@ from plait.intent import IntentError
 from plait.intent.lookup.known_hosts import older_agents
 from plait.migrations.restrictions import migrate
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import FormerNames, LiveHost
-from plait.model.grants import Confinement
-from plait.model.policy import Group
-from plait.model.restrictions import Restrictions, Subject, after_rename, names_in
-from plait.net.threads import to_its_end
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Restrictions, Subject, after_rename, names_in
 from plait.reach.api import all_upgraded
+from plait.runtime.threads import to_its_end
 from plait.store import keys
 
 _GIVEN, _RENAMED, _MIGRATED = "restrictions", "former names", "migrated"
@@ -113,13 +113,14 @@ class RestrictionNotes:
 
     async def _forget_removed(self, _: str) -> bool:
         """A step that drops the notes of podman's removed containers, because no event reports a removal."""
-        from plait.frontends.engines import podman  # Most hosts have no podman.
+        # Most hosts have no podman.
+        from plait.frontends.podman.container_config import is_removed, storage_folders
 
         option, ids = self._site.config.podman_storage, list(self._in_podman)
 
         def removed() -> list[str]:
-            folders = podman.storage_folders(option)
-            return [id for id in ids if podman.is_removed(folders, id)]
+            folders = storage_folders(option)
+            return [id for id in ids if is_removed(folders, id)]
 
         with suppress(OSError, ValueError):  # The next new container repeats this.
             for id in await to_its_end(removed):

@@ -29,10 +29,11 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared
 from plait.intent.services.merging import publication_name
 from plait.intent.services.service_spec import ServiceSpec
-from plait.model import addresses, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.host_uplink import EVERY_ADDRESS
+from plait.model.health import fault_kinds
+from plait.model.networks import addresses
+from plait.model.routing.host_uplink import EVERY_ADDRESS
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key

@@ -15,10 +15,10 @@ from plait.agent.options.services import ImageLabels
 from plait.frontends.engines.containers import Container
 from plait.frontends.engines.identity import certain
 from plait.frontends.engines.labels import ImageLabel
-from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import Fault
-from plait.model.policy import CLOSED, Group
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.security.policy import CLOSED, Group
 from plait.model.view.records import Change, SparedPorts
 from plait.reach.api import all_upgraded
 from plait.store import keys

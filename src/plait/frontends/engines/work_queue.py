@@ -18,11 +18,11 @@ import structlog
 from msgspec import DecodeError
 
 from plait.agent.faults import Faults
-from plait.model.faults import Fault
-from plait.net.unix_http import HttpError
-from plait.retry import Retry
+from plait.model.health.faults import Fault
+from plait.net.http.unix_http import HttpError
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store.api import StoreError
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.containers")
 

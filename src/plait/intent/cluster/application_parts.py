@@ -4,10 +4,10 @@ from typing import NamedTuple
 
 from plait.intent.cluster.applications import container_ports, hosts_with_parts
 from plait.intent.cluster.containers import Containers, networks_of, read_containers
-from plait.model.applications import Application, running_ports
-from plait.model.compose_projects import connected_hosts
-from plait.model.container_records import ContainerRecord
-from plait.model.docker import DockerNetwork
+from plait.model.compose.applications import Application, running_ports
+from plait.model.compose.compose_projects import connected_hosts
+from plait.model.engines.container_records import ContainerRecord
+from plait.model.engines.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_below

@@ -28,7 +28,8 @@ from plait.intent.errors import InUse, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
-from plait.model.applications import (
+from plait.model.cluster.membership import Admission, Recovery
+from plait.model.compose.applications import (
     Application,
     ApplicationService,
     DataMount,
@@ -37,12 +38,11 @@ from plait.model.applications import (
     hosts_of,
     running_ports,
 )
-from plait.model.compose_projects import ProjectName, compose_projects, is_ending_on
-from plait.model.docker import DockerNetwork
+from plait.model.compose.compose_projects import ProjectName, compose_projects, is_ending_on
+from plait.model.compose.service_data import GUIDE, ServiceData
+from plait.model.compose.volumes import taken_over, with_holders, without_service
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Network, Port
-from plait.model.membership import Admission, Recovery
-from plait.model.service_data import GUIDE, ServiceData
-from plait.model.volumes import taken_over, with_holders, without_service
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_below, read_object, readable

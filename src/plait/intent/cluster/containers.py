@@ -6,7 +6,7 @@ from typing import NamedTuple
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.errors import some
 from plait.intent.lookup.names import network_of_port
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.messages import Message
 from plait.store import keys, screened

@@ -8,8 +8,8 @@ from plait.intent.cluster.host_states import Pool, read_pool
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import InUse, NotFound
 from plait.model import checks
+from plait.model.cluster.pool import PoolMember
 from plait.model.codec import encode
-from plait.model.pool import PoolMember
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 

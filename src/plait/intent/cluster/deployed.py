@@ -9,9 +9,9 @@ from typing import NamedTuple
 from plait.intent.cluster.containers import Containers, read_containers
 from plait.intent.lookup import listing
 from plait.model import checks
-from plait.model.applications import Application
-from plait.model.compose_projects import UNWATCHED, ProjectName, Services, compose_projects
-from plait.model.docker import DockerNetwork
+from plait.model.compose.applications import Application
+from plait.model.compose.compose_projects import UNWATCHED, ProjectName, Services, compose_projects
+from plait.model.engines.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_below

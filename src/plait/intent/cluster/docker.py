@@ -24,7 +24,7 @@ from plait.intent.errors import NotFound, Stale
 from plait.intent.lookup.additions import read_additions
 from plait.intent.lookup.network_view import load, touched
 from plait.model.codec import decode, encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import EngineSettings, Network, Port
 from plait.store import keys
 from plait.store.api import KeyAt, PrefixUnchanged, Put, Store

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, read_hosts
 from plait.model.entities import LiveHost, Network
-from plait.model.routers import Router
-from plait.model.uplinks import by_preference, has_uplink, is_silent
+from plait.model.routing.routers import Router
+from plait.model.routing.uplinks import by_preference, has_uplink, is_silent
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from plait.intent.errors import NotFound, SoughtName
 from plait.model import checks
+from plait.model.cluster.pool import AgentlessHost, Controller, PoolMember
+from plait.model.cluster.reachability import HostReachability
 from plait.model.codec import decode
 from plait.model.entities import Health, Host, LiveHost, Port
-from plait.model.external import HostSnatAddresses
-from plait.model.pool import AgentlessHost, Controller, PoolMember
-from plait.model.reachability import HostReachability
+from plait.model.routing.external import HostSnatAddresses
 from plait.store import keys, screened
 from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
 from plait.store.reads import as_read, below, readable, reported

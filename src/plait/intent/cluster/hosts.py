@@ -24,11 +24,11 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import InUse, NotFound, Taken, counted
 from plait.intent.ports.deletion import delete_ports
+from plait.model.cluster.pool import AgentlessHost
 from plait.model.codec import encode
 from plait.model.entities import Host, Port
-from plait.model.external import HostSnatAddresses
-from plait.model.mesh import MeshHost
-from plait.model.pool import AgentlessHost
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, PrefixUnchanged, Put, Store, StoreUnavailable, Write
 from plait.store.kinds import records_of, records_of_all

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, remove_object
 from plait.intent.errors import Full, Taken
-from plait.model.mesh import MeshHost
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Reader, Store
 from plait.store.kinds import records_of

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import InUse, NotFound, some
+from plait.model.cluster.membership import ClusterSettings
 from plait.model.codec import decode, encode
-from plait.model.membership import ClusterSettings
-from plait.model.mesh import KEY_COMPONENT, MIGRATION_COMPONENT, Encryption, KeyRequest, MeshHost
+from plait.model.underlay.mesh import KEY_COMPONENT, MIGRATION_COMPONENT, Encryption, KeyRequest, MeshHost
 from plait.store import keys
 from plait.store.api import Put, Reader, Store
 from plait.store.reads import read_object

@@ -5,13 +5,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup.active_ports import active_ports
 from plait.intent.lookup.reading import ViewReader
-from plait.model import causes, fault_kinds
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.faults import Fault
-from plait.model.routers import Router
-from plait.model.topology import Topology
-from plait.model.uplinks import has_uplink, relays_of, routers_of
+from plait.model.health import causes, fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import Topology
+from plait.model.routing.uplinks import has_uplink, relays_of, routers_of
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Store

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from plait.intent.commit import spares
 from plait.intent.errors import counted, some
-from plait.model import addresses
 from plait.model.entities import Subnet
+from plait.model.networks import addresses
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Reader

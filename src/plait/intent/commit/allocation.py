@@ -16,10 +16,10 @@ from plait.intent.commit import spares
 from plait.intent.commit.address_holders import AddressHolders, address_holders, in_pool
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, Taken
-from plait.model import addresses
 from plait.model.checks import IPAddress
 from plait.model.codec import decode
 from plait.model.entities import Network, Subnet
+from plait.model.networks import addresses
 from plait.model.numbers import Space
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Item, Put, Reader, Store, Write

@@ -12,7 +12,7 @@ from plait.intent.commit import spares
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Entity, Port
-from plait.model.external import FloatingAddress, Publication
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.model.services import Backend
 from plait.store import keys
 from plait.store.api import Item

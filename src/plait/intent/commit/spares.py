@@ -9,7 +9,7 @@ it, and waits until the host has returned it. Only the deletion of the host or t
 
 from collections.abc import Iterable, Sequence
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, KeyAt, Put, Store
 from plait.store.reads import Items, portions, read_all

@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 from plait.intent.commit import spares
 from plait.intent.errors import Stale, TakenAsSpare
 from plait.model.entities import Entity
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import (
     ABSENT,
     Committed,

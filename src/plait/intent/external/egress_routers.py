@@ -7,9 +7,9 @@ from plait.intent.errors import IntentError
 from plait.intent.lookup.router_checks import PlannedRouters
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.services import Service
-from plait.model.topology import span
 from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Store

@@ -26,13 +26,14 @@ from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks, load_external, refuse_host_uplink
 from plait.intent.lookup.uses import refuse_published, released, uses_of
 from plait.intent.objects import NamedObjects
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.external import AT_FLOATING, FloatingAddress
-from plait.model.routers import Router
+from plait.model.networks import addresses
+from plait.model.routing.external import AT_FLOATING, FloatingAddress
+from plait.model.routing.routers import Router
+from plait.model.routing.topology import span
 from plait.model.services import Service
-from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.reads import decode_all, read_all, read_below, read_object

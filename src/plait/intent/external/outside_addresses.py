@@ -8,9 +8,10 @@ from plait.intent.errors import Full, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.draft import choosable, subnet_around
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import IPAddress
 from plait.model.entities import FixedAddress, Subnet
+from plait.model.networks import addresses
 from plait.store import keys
 from plait.store.api import Store, Write
 

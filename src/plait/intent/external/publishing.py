@@ -41,16 +41,16 @@ from plait.intent.objects import NamedObjects
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
-from plait.model.host_uplink import (
+from plait.model.routing.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
+from plait.model.routing.host_uplink import (
     EVERY_ADDRESS,
     Listener,
     is_host_uplink,
     listen_addresses,
     listeners,
 )
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import (

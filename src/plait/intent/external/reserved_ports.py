@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.codec import encode
-from plait.model.external import Publication, ReservedPorts
+from plait.model.routing.external import Publication, ReservedPorts
 from plait.store import keys
 from plait.store.api import Put, Store
 from plait.store.reads import read_below, read_object

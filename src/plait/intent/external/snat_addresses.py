@@ -19,9 +19,9 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, g
 from plait.intent.errors import Full, NotFound
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup.network_view import NetworkView, load
-from plait.model import addresses
 from plait.model.entities import FixedAddress, Network, Subnet
-from plait.model.external import HostSnatAddresses
+from plait.model.networks import addresses
+from plait.model.routing.external import HostSnatAddresses
 from plait.store import keys
 from plait.store.api import Compare, Revision, Store, Write
 from plait.store.kinds import records_of

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from plait.model.entities import Endpoint, Port
-from plait.model.external import FloatingAddress
+from plait.model.routing.external import FloatingAddress
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable

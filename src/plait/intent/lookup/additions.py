@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.model.entities import EngineSettings, Network, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Store

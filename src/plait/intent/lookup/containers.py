@@ -1,4 +1,4 @@
-"""The ports that users mean by a name, read from the store. `model/containers.py` has the rules.
+"""The ports that users mean by a name, read from the store. `model/engines/containers.py` has the rules.
 
 The store has no index of containers, so a container's name, or an unknown one, reads all ports.
 """
@@ -10,7 +10,7 @@ from plait.intent.errors import Ambiguous, NotFound, some
 from plait.intent.lookup import listing, names
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.containers import (
+from plait.model.engines.containers import (
     CONTAINER,
     PORT,
     ContainerIndex,

@@ -11,14 +11,14 @@ from plait.intent.errors import NotFound
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Network, Port, Subnet
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Item, Reader
 from plait.store.reads import read_below, read_objects
 
 if TYPE_CHECKING:
     from plait.intent.lookup.names import Named
-    from plait.model.routers import Router
+    from plait.model.routing.routers import Router
     from plait.model.services import Service
 
 
@@ -166,7 +166,7 @@ async def ids(store: Reader, kind: "type[Named]", project: str | None, ref: str 
 
 async def routers_on(store: Reader, network: str) -> "list[Router]":
     """Return the routers with an interface on a network (an id)."""
-    from plait.model.routers import Router, RouterInterface
+    from plait.model.routing.routers import Router, RouterInterface
 
     interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(network))
     return await read_objects(store, Router, sorted(keys.router(each.router) for each in interfaces))

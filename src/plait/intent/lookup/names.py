@@ -13,9 +13,9 @@ from plait.intent.errors import Ambiguous, NotFound, SoughtName, Stale, Taken, T
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, ProjectObject, Titled
-from plait.model.external import FloatingAddress
-from plait.model.policy import OF_SELECTOR, PERSONAL
-from plait.model.routers import Router
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
+from plait.model.security.policy import OF_SELECTOR, PERSONAL
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision

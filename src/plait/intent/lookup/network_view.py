@@ -8,10 +8,10 @@ import msgspec
 
 from plait.intent.errors import Stale
 from plait.intent.lookup import names
-from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Network, Subnet
-from plait.model.routers import RouterInterface
+from plait.model.routing.border import BorderReport, ForeignMac
+from plait.model.routing.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Revision, Snapshot, Store
 from plait.store.reads import portions, readable, with_revisions

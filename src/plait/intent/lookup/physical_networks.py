@@ -14,10 +14,11 @@ from typing import Any
 
 from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.lookup.network_view import NetworkView, load
-from plait.model import checks, host_uplink
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Ipv6Mode, Network, Subnet
-from plait.model.segments import physical_of, place_of
+from plait.model.networks.segments import physical_of, place_of
+from plait.model.routing import host_uplink
 from plait.store import keys
 from plait.store.api import Compare, PrefixUnchanged, Store
 from plait.store.reads import read_objects

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored, host_needs
+from plait.model.cluster.reachability import not_lost
 from plait.model.entities import (
     Endpoint,
     FixedAddress,
@@ -16,11 +17,10 @@ from plait.model.entities import (
     PortState,
     PortStatus,
 )
-from plait.model.flooding import reserved_groups
-from plait.model.policy import PERSONAL, AddressGroup, Group
-from plait.model.reachability import not_lost
+from plait.model.networks.flooding import reserved_groups
+from plait.model.routing.topology import span
+from plait.model.security.policy import PERSONAL, AddressGroup, Group
 from plait.model.services import Service
-from plait.model.topology import span
 from plait.model.view.announced import endpoint_of
 from plait.model.view.needs import Needs, routers_behind, routing_needs
 from plait.model.view.records import Change, Uplinks

@@ -22,8 +22,8 @@ from plait.intent.lookup.names import qualified_name
 from plait.model import checks
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Subnet
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.topology import Topology, span
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Topology, span
 from plait.store import keys
 from plait.store.api import (
     ABSENT,

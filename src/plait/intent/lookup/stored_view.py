@@ -12,12 +12,12 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
-from plait.model.grants import Confinement
-from plait.model.openings import OwnAddresses
-from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.security.openings import OwnAddresses
+from plait.model.security.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
 from plait.model.view.kinds import view_kinds

@@ -16,7 +16,7 @@ import msgspec
 from plait.intent.errors import InUse, counted, some
 from plait.model.codec import decode, encode
 from plait.model.entities import Entity, Port
-from plait.model.external import FloatingAddress, Publication
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.model.services import Backend
 from plait.store import keys
 from plait.store.api import (

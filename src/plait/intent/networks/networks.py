@@ -24,7 +24,7 @@ from plait.intent.ports.ports import Ports
 from plait.intent.routing.routers import Routers
 from plait.intent.services.services import delete_service
 from plait.model.checks import Invalid
-from plait.model.docker import is_podman_id
+from plait.model.engines.docker import is_podman_id
 from plait.model.entities import (
     ASKS,
     EngineSettings,
@@ -35,10 +35,10 @@ from plait.model.entities import (
     Transport,
     TransportChoice,
 )
-from plait.model.external import Publication
+from plait.model.networks.segments import place_of
 from plait.model.numbers import Space
-from plait.model.routers import RouterInterface
-from plait.model.segments import place_of
+from plait.model.routing.external import Publication
+from plait.model.routing.routers import RouterInterface
 from plait.store import keys, screened
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
 from plait.store.kinds import records_of, records_of_all

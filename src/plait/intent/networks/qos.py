@@ -11,9 +11,9 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_chang
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.objects import InProject
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.qos import Qos
-from plait.model.routers import Router
+from plait.model.networks.qos import Qos
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
 from plait.store.api import Revision
 
 Limited = Port | Network | FloatingAddress | Router

@@ -4,9 +4,9 @@ from typing import Any, TypedDict
 
 from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks, spelling
-from plait.model.addresses import is_reserved
 from plait.model.checks import Invalid
 from plait.model.entities import DhcpOption, FormerServer, HostRoute, Ipv6Mode, Subnet
+from plait.model.networks.addresses import is_reserved
 
 MAX_SERVERS = 8
 MAX_SEARCH = 16

@@ -24,12 +24,13 @@ from plait.intent.networks.subnet_options import FIRST_ADDRESS, EndpointSettings
 from plait.intent.networks.subnet_options import check as check_settings
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port, Subnet
-from plait.model.host_address import refuse_reserved
-from plait.model.routers import RouterInterface
-from plait.model.topology import span
+from plait.model.networks import addresses
+from plait.model.networks.host_address import refuse_reserved
+from plait.model.routing.routers import RouterInterface
+from plait.model.routing.topology import span
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Store, Write
 from plait.store.kinds import records_of

@@ -24,7 +24,7 @@ from plait.intent.lookup import names
 from plait.intent.objects import NamedObjects
 from plait.intent.policy.groups import group_called
 from plait.model import checks
-from plait.model.policy import AddressEntry, AddressGroup
+from plait.model.security.policy import AddressEntry, AddressGroup
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, PrefixUnchanged, Put, Write
 from plait.store.kinds import records_of_all

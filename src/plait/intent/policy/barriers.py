@@ -19,7 +19,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_chang
 from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
 from plait.model.entities import Health, Port
-from plait.model.policy import AddressGroup, Group, Memberships
+from plait.model.security.policy import AddressGroup, Group, Memberships
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow

@@ -22,9 +22,9 @@ from plait.intent.policy.labels import labels
 from plait.intent.ports import own_groups
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.containers import container_key, names_container
+from plait.model.engines.containers import container_key, names_container
 from plait.model.entities import Port
-from plait.model.policy import MAX_PRIORITY, Action, Direction, Group, Rule
+from plait.model.security.policy import MAX_PRIORITY, Action, Direction, Group, Rule
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, Put, Revision, Write
 from plait.store.kinds import records_of

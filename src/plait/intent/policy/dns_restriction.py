@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from plait.model.policy import CLOSED, NEUTRON_NAME, Group, Rule
-from plait.model.verdict import dns_restricted_by
+from plait.model.security.policy import CLOSED, NEUTRON_NAME, Group, Rule
+from plait.model.security.verdict import dns_restricted_by
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import portions, readable

@@ -5,7 +5,7 @@ from itertools import chain
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.model.codec import encode
-from plait.model.expected_drops import MAX_EXPECTED, ExpectedDrop, ExpectedDrops
+from plait.model.security.expected_drops import MAX_EXPECTED, ExpectedDrop, ExpectedDrops
 from plait.store import keys
 from plait.store.api import Delete, Put, Reader, Store
 from plait.store.reads import as_read, readable

@@ -35,9 +35,9 @@ from plait.intent.ports.port_spec import check_policy
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.domains import MAX_LOOKUPS, domain
 from plait.model.entities import Port
-from plait.model.policy import (
+from plait.model.security.domains import MAX_LOOKUPS, domain
+from plait.model.security.policy import (
     IMPLICIT,
     MAX_CONTAINERS,
     PERSONAL,
@@ -47,7 +47,7 @@ from plait.model.policy import (
     Logged,
     Rule,
 )
-from plait.model.restrictions import Subject
+from plait.model.security.restrictions import Subject
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.kinds import all_kinds, records_of_all

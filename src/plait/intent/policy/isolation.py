@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from plait.model.policy import Direction, Group, Rule
+from plait.model.security.policy import Direction, Group, Rule
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all, read_objects

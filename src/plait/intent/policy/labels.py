@@ -4,7 +4,16 @@ from collections.abc import Iterable, Mapping
 
 from plait.model.codec import decode
 from plait.model.entities import Port, ProjectObject
-from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule, kind_of_group
+from plait.model.security.policy import (
+    PERSONAL,
+    Action,
+    AddressGroup,
+    Direction,
+    Group,
+    Protocol,
+    Rule,
+    kind_of_group,
+)
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all

@@ -18,11 +18,12 @@ from plait.intent.lookup import names
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
 from plait.intent.ports.known_groups import MAX_REMEMBERED, KnownGroup, KnownGroups, forget
-from plait.model import checks, domains
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
+from plait.model.security import domains
+from plait.model.security.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Compare, KeyAt, Put, Revision, Store
 from plait.store.kinds import records_of_all

@@ -9,8 +9,8 @@ from itertools import pairwise
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.dhcp_options import SIZES_BYTES, has_valid_size, is_turned_off, turned_off
 from plait.model.entities import DhcpOption
+from plait.model.networks.dhcp_options import SIZES_BYTES, has_valid_size, is_turned_off, turned_off
 
 _OF_THE_PROTOCOL = {
     4: frozenset({50, 52, 53, 55, 56, 57, 61, 82, 118}),

@@ -17,8 +17,8 @@ from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
-from plait.model.dns_names import names_of_port, names_of_service
 from plait.model.entities import MORE_ALIASES, Port
+from plait.model.networks.dns_names import names_of_port, names_of_service
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store

@@ -18,9 +18,10 @@ from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.address_pairs import canonical_pairs
 from plait.intent.ports.port_spec import PortSpec, check_counts, check_policy, plain
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.entities import ANNEX_FLAGS, FixedAddress, Ipv6Mode, Network, Port, Subnet
+from plait.model.networks import addresses
 from plait.store import keys
 from plait.store.api import Store
 

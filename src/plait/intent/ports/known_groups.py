@@ -7,7 +7,7 @@ import msgspec
 from plait.intent.commit.transactions import Failed
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
-from plait.model.policy import CLOSED, Group
+from plait.model.security.policy import CLOSED, Group
 from plait.store import keys
 from plait.store.api import KeyAt, Store
 

@@ -12,7 +12,7 @@ from plait.intent.lookup import names
 from plait.intent.ports.port_spec import check_policy
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.policy import PERSONAL, Action, Group, Rule
+from plait.model.security.policy import PERSONAL, Action, Group, Rule
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.kinds import key_of, records_of, records_of_all

@@ -20,7 +20,7 @@ from plait.model.entities import (
     Port,
     PortAnnex,
 )
-from plait.model.qos import Qos
+from plait.model.networks.qos import Qos
 
 MAX_ADDRESSES = 32
 MAX_GROUPS = 64

@@ -31,11 +31,12 @@ from plait.intent.ports.port_spec import (
 from plait.intent.ports.port_status import port_statuses
 from plait.intent.ports.subports import carry_along, find_parent, follow, refuse_own_place
 from plait.intent.ports.waiting import wait_ports_up
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.dns_names import names_of_port
 from plait.model.entities import Endpoint, FixedAddress, Port, PortStatus
-from plait.model.policy import IMPLICIT, PERSONAL
+from plait.model.networks import addresses
+from plait.model.networks.dns_names import names_of_port
+from plait.model.security.policy import IMPLICIT, PERSONAL
 from plait.store import keys
 from plait.store.api import Compare, Delete, Write
 from plait.store.kinds import records_of

@@ -13,12 +13,12 @@ from plait.intent.lookup.physical_networks import load_external, refuse_host_upl
 from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
 from plait.model import checks, spelling
-from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.host_uplink import is_host_uplink, version_of
-from plait.model.routers import Router
+from plait.model.networks.addresses import mac_of
+from plait.model.routing.external import RouterGateway, V6Egress
+from plait.model.routing.host_uplink import is_host_uplink, version_of
+from plait.model.routing.routers import Router
 from plait.store import keys
 from plait.store.api import Store
 

@@ -18,12 +18,13 @@ from plait.intent.lookup.physical_networks import refuse_host_uplink, refuse_lon
 from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode
 from plait.model.entities import Subnet
-from plait.model.routers import Router, RouterInterface
-from plait.model.topology import span
+from plait.model.networks import addresses
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Compare, Write

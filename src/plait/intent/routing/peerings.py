@@ -12,7 +12,7 @@ from plait.intent.lookup.router_checks import PlannedRouters, RouterState, find_
 from plait.intent.objects import InProject
 from plait.intent.routing.routes import Routes
 from plait.model.checks import Invalid
-from plait.model.routers import Peering, Router
+from plait.model.routing.routers import Peering, Router
 from plait.store import keys
 from plait.store.kinds import records_of
 from plait.store.reads import read_objects

@@ -16,7 +16,7 @@ from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
 from plait.model.numbers import Space
-from plait.model.routers import Peering, Router
+from plait.model.routing.routers import Peering, Router
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged
 from plait.store.kinds import records_of

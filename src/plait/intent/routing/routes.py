@@ -11,12 +11,12 @@ from plait.intent.lookup.names import qualified_name
 from plait.intent.lookup.router_checks import PlannedRouters, RouterState, find_router, read_planned
 from plait.intent.objects import InProject
 from plait.model import checks, spelling
-from plait.model.addresses import is_reserved
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Subnet
-from plait.model.routers import Router, StaticRoute
-from plait.model.topology import span
+from plait.model.networks.addresses import is_reserved
+from plait.model.routing.routers import Router, StaticRoute
+from plait.model.routing.topology import span
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.reads import read_below

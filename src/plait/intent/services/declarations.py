@@ -25,7 +25,7 @@ from plait.intent.services.merging import as_declared, publication_name
 from plait.migrations.declarations import adopted
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.external import Publication
+from plait.model.routing.external import Publication
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Revision, Write

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service, ServicePort
 
 Number = tuple[Protocol, int]

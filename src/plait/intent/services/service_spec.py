@@ -7,7 +7,7 @@ from msgspec import UNSET, UnsetType
 
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, Check, HealthCheck, Orchestration, Service, ServicePort
 
 MAX_PORTS = 128

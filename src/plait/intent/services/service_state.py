@@ -6,8 +6,8 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.intent.ports.port_status import not_ready, read_statuses
+from plait.model.cluster.reachability import not_lost
 from plait.model.entities import Port
-from plait.model.reachability import not_lost
 from plait.model.services import Backend, BackendHealth, Service, passed_over
 from plait.store import keys, screened
 from plait.store.api import Store

@@ -32,12 +32,13 @@ from plait.intent.ports.port_spec import PortSpec
 from plait.intent.services import service_spec
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec
 from plait.intent.services.service_state import ServiceState, read_state
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.codec import decode
-from plait.model.dns_names import names_of_service
 from plait.model.entities import ProjectObject
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.networks import addresses
+from plait.model.networks.dns_names import names_of_service
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.services import (
     Affinity,
     Backend,

@@ -12,7 +12,7 @@ from plait.lab.engine import require_docker, start_engines
 from plait.lab.errors import require
 from plait.lab.host import UNDERLAY_LINK, LabHost, plait_command
 from plait.lab.lab import Lab
-from plait.net import programs
+from plait.net.processes import programs
 
 API, NOBODY = "10.1.0.10", "10.1.2.99"
 PROJECT = f"""\

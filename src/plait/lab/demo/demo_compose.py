@@ -20,7 +20,7 @@ from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.model.checks import Invalid
-from plait.net import programs
+from plait.net.processes import programs
 
 _PUBLISHED_PORT = 8080
 # Each service serves a page, and fetches the next one's every second.

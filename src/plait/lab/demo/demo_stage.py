@@ -21,7 +21,7 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.processes import spawn
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.net import programs
+from plait.net.processes import programs
 
 WIDTH = 80
 _REDIRECTING = ("PLAIT_SERVER", "PLAIT_PROJECT")

@@ -8,7 +8,7 @@ from plait.fields import table
 from plait.fields.table import option
 from plait.intent import Intent
 from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
-from plait.model.applications import Application, Mode, service_name
+from plait.model.compose.applications import Application, Mode, service_name
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -32,9 +32,9 @@ from plait.manifest.kinds.topology import SubnetObject, canonical_options, find_
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.policy import Group
+from plait.model.routing.topology import span
+from plait.model.security.policy import Group
 from plait.model.services import Backend, HealthCheck, Service, ServicePort, backend_key
-from plait.model.topology import span
 from plait.store import keys
 
 

@@ -8,8 +8,8 @@ from plait.fields.table import REQUIRED, option
 from plait.manifest.kinds.objects import ManifestObject
 from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
-from plait.model.verdict import MAX_NUMBER
+from plait.model.security.policy import Protocol
+from plait.model.security.verdict import MAX_NUMBER
 
 _END = re.compile(
     r"(?:(?P<kind>group|container|port|service):(?![0-9]+(?:[-/][0-9a-z]+)*\Z))?"

@@ -25,8 +25,8 @@ from plait.manifest.kinds.objects import (
 )
 from plait.model.checks import Invalid
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication
-from plait.model.host_uplink import listen_addresses
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.host_uplink import listen_addresses
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,11 +15,12 @@ from plait.intent import Intent
 from plait.intent.errors import NotFound
 from plait.intent.lookup.names import Named, record_key
 from plait.intent.networks.qos import QosChange
-from plait.model import checks, host_uplink, spelling
+from plait.model import checks, spelling
 from plait.model.codec import decode
-from plait.model.containers import ContainerIndex
+from plait.model.engines.containers import ContainerIndex
 from plait.model.entities import Entity, Network, Port, PortAnnex
-from plait.model.topology import span
+from plait.model.routing import host_uplink
+from plait.model.routing.topology import span
 from plait.store import keys
 from plait.store.api import Item, Put, Reader, Write
 from plait.store.kinds import Trait, kinds_with, object_at

@@ -26,11 +26,12 @@ from plait.manifest.kinds.objects import (
     ObjectKey,
     differing,
 )
-from plait.model import checks, domains, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.containers import CONTAINER
+from plait.model.engines.containers import CONTAINER
 from plait.model.entities import Port
-from plait.model.policy import (
+from plait.model.security import domains
+from plait.model.security.policy import (
     BY_COMMAND,
     PERSONAL,
     Action,
@@ -41,7 +42,7 @@ from plait.model.policy import (
     Protocol,
     Rule,
 )
-from plait.model.restrictions import Selector
+from plait.model.security.restrictions import Selector
 
 MAX_TWINS = 100
 """Equal rules without a name in one group: commands may have made some, and an export has them all."""

@@ -31,10 +31,10 @@ from plait.manifest.kinds.topology import (
     RouterObject,
     SubnetObject,
 )
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network, Port
-from plait.model.policy import NEUTRON_NAME, Group
-from plait.model.restrictions import Subject
+from plait.model.security.policy import NEUTRON_NAME, Group
+from plait.model.security.restrictions import Subject
 from plait.model.services import Service
 
 _CORE: tuple[type[ManifestObject], ...] = (

@@ -24,12 +24,13 @@ from plait.manifest.kinds.objects import (
     external,
     qos_change,
 )
-from plait.model import addresses, checks, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Ipv6Mode, Network, Subnet
-from plait.model.external import V6Egress
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.segments import place_of, segment_of
+from plait.model.networks import addresses
+from plait.model.networks.segments import place_of, segment_of
+from plait.model.routing.external import V6Egress
+from plait.model.routing.routers import Peering, Router, RouterInterface
 
 
 @dataclass(frozen=True, kw_only=True)

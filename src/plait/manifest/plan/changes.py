@@ -27,9 +27,9 @@ from plait.manifest.plan.rule_sources import files_among
 from plait.manifest.plan.warnings import warnings
 from plait.manifest.text.reading import Entry, Statement
 from plait.model.checks import Invalid
-from plait.model.policy import Action
-from plait.model.topology import span
-from plait.model.verdict import allows_egress_to_all
+from plait.model.routing.topology import span
+from plait.model.security.policy import Action
+from plait.model.security.verdict import allows_egress_to_all
 
 _BARRIERS = (RuleObject, PrefixObject, ConnectionObject)
 """The kinds that close by their existence. Closing facts of other kinds only restrict their own packets."""

@@ -19,7 +19,7 @@ from plait.manifest.plan.scope import Scopes, Writes
 from plait.manifest.plan.shifts import ShiftBounds
 from plait.manifest.plan.traffic import disturbance
 from plait.model.entities import Port, PortAnnex
-from plait.model.external import FloatingAddress, Publication
+from plait.model.routing.external import FloatingAddress, Publication
 from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import (

@@ -17,14 +17,15 @@ from plait.manifest.plan.changes import Expectation
 from plait.manifest.plan.traffic import BITS
 from plait.manifest.plan.verdicts import Party, ProjectJudge, Ruling, packets_of
 from plait.manifest.text.reading import Entry, Statement, suggestion
-from plait.model import checks, domains
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.containers import container_key
-from plait.model.expected_drops import ExpectedDrop, NamedEnd
-from plait.model.policy import Protocol
+from plait.model.engines.containers import container_key
+from plait.model.routing.topology import Span, span
+from plait.model.security import domains
+from plait.model.security.expected_drops import ExpectedDrop, NamedEnd
+from plait.model.security.policy import Protocol
+from plait.model.security.sites import Site
 from plait.model.services import ANY_PORT, Backend, Service
-from plait.model.sites import Site
-from plait.model.topology import Span, span
 
 INTERNET = "internet"
 

@@ -23,7 +23,7 @@ from plait.manifest.kinds.topology import (
 )
 from plait.manifest.plan.changes import differing_keys
 from plait.model.entities import Port
-from plait.model.policy import Action, Group, Rule
+from plait.model.security.policy import Action, Group, Rule
 
 
 class PlanStep(NamedTuple):

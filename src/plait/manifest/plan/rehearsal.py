@@ -22,11 +22,11 @@ from plait.manifest.kinds.project import RANK
 from plait.manifest.kinds.topology import GatewayObject, InterfaceObject, RouteObject, SubnetObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.orders import Order, PlanStep, Stage
-from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network, Subnet
 from plait.model.messages import Message
+from plait.model.networks.addresses import mac_of
 from plait.store import keys
 from plait.store.api import ABSENT, Committed, Compare, Conflict, Delete, KeyAt, Put, Snapshot, Write
 from plait.store.memory import MemoryStore

@@ -19,7 +19,7 @@ from plait.manifest.kinds.project import StoredProject
 from plait.manifest.text.nodes import Misstated, Position
 from plait.manifest.text.reading import ADDITIVE, NAME, SourceFile, Statement
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.policy import BY_COMMAND, Action, Group
+from plait.model.security.policy import BY_COMMAND, Action, Group
 from plait.store import keys
 
 NAMELESS = "-"

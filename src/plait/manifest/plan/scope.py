@@ -14,11 +14,11 @@ from itertools import islice
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.traffic import Traffic, enclosing
 from plait.model.entities import Entity, Network, Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import AddressEntry, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Span, span
+from plait.model.security.policy import AddressEntry, Group, Rule
 from plait.model.services import Backend, Service
-from plait.model.topology import Span, span
 from plait.store import keys
 
 Writes = Mapping[str, Entity | None]

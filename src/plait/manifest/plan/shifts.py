@@ -25,9 +25,9 @@ from msgspec.structs import replace
 from plait.manifest.plan.scope import Scopes, Writes, front_islands
 from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Packets, clauses, matched
 from plait.model.entities import Entity, Network, Port
-from plait.model.policy import Action, AddressEntry, Direction, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.topology import Span, span
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Span, span
+from plait.model.security.policy import Action, AddressEntry, Direction, Group, Rule
 
 Groups = tuple[str, ...]
 """The ids of a port's security groups."""

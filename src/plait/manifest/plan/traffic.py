@@ -2,8 +2,8 @@
 
 A state between two others disturbs a connection if it cuts one that both allow, or opens one that both deny.
 A connection passes if there is a path between its ends, and the filters of both allow it
-(`model/verdict.py`). All connections are compared, but not one by one. Addresses that are treated alike count
-once, and a set of packets is a number with one bit for each range that the rules distinguish.
+(`security/verdict.py`). All connections are compared, but not one by one. Addresses that are treated alike
+count once, and a set of packets is a number with one bit for each range that the rules distinguish.
 """
 
 from collections import defaultdict
@@ -14,14 +14,14 @@ from itertools import product
 from typing import NamedTuple
 
 from plait.manifest.kinds.objects import Entities
-from plait.model import domains
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import Action, AddressEntry, Direction, Group, Protocol, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Span, Topology, span
+from plait.model.security import domains
+from plait.model.security.policy import Action, AddressEntry, Direction, Group, Protocol, Rule
+from plait.model.security.verdict import default_of
 from plait.model.services import Backend, Service
-from plait.model.topology import Span, Topology, span
-from plait.model.verdict import default_of
 
 Packets = tuple[int, int]
 """A half-open range of packets. A packet is its protocol << 16, plus its port, or ICMP type and code."""

@@ -16,15 +16,16 @@ from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Packets, Traffic, TrafficEnd, paths_between
-from plait.model import checks, domains
-from plait.model.containers import ContainerIndex, by_container
+from plait.model import checks
+from plait.model.engines.containers import ContainerIndex, by_container
 from plait.model.entities import Port
-from plait.model.external import is_unique_local
-from plait.model.openings import OwnAddresses, stand_ins
-from plait.model.policy import AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
-from plait.model.sites import Site
-from plait.model.topology import Span, span
-from plait.model.verdict import ECHO_REQUEST, MAX_NUMBER, Attempt
+from plait.model.routing.external import is_unique_local
+from plait.model.routing.topology import Span, span
+from plait.model.security import domains
+from plait.model.security.openings import OwnAddresses, stand_ins
+from plait.model.security.policy import AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
+from plait.model.security.sites import Site
+from plait.model.security.verdict import ECHO_REQUEST, MAX_NUMBER, Attempt
 
 _UNKNOWN_ADDRESSES = ("240.0.0.1", "100::1")
 """The addresses of a stand-in, which no network has (RFC 1112, section 4; RFC 6666)."""

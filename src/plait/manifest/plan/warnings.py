@@ -13,9 +13,9 @@ from plait.manifest.kinds.policy import GroupObject, RuleObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.traffic import enclosing, matched
 from plait.manifest.text.reading import Entry, Statement
-from plait.model import domains
-from plait.model.policy import Action
-from plait.model.topology import Span, span
+from plait.model.routing.topology import Span, span
+from plait.model.security import domains
+from plait.model.security.policy import Action
 
 _NAMED_AT_MOST = 3
 

@@ -6,8 +6,8 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.model.checks import Invalid
-from plait.model.dns_names import names_of_port
 from plait.model.entities import Endpoint, Port
+from plait.model.networks.dns_names import names_of_port
 from plait.model.services import Backend, BackendHealth, Declaration
 from plait.model.view.records import ResolvedEndpoint
 from plait.model.view.view import View

@@ -6,8 +6,8 @@ Source: RFC 4862, 5.3 and 5.5; RFC 7217 and RFC 8981 for interface identifiers t
 from collections.abc import Collection, Iterable
 from ipaddress import IPv6Address
 
-from plait.model.addresses import interface_number
 from plait.model.entities import Port, Subnet
+from plait.model.networks.addresses import interface_number
 from plait.model.view.records import ResolvedEndpoint
 
 LINK_LOCAL = 0xFE80 << 48

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterator, Mapping, Set
 from hashlib import blake2b
 
 from plait.model.entities import LiveHost
-from plait.model.segments import LAST_NUMBER, OWN_NUMBER, DirectLink
-from plait.model.topology import Span, span
+from plait.model.networks.segments import LAST_NUMBER, OWN_NUMBER, DirectLink
+from plait.model.routing.topology import Span, span
 from plait.model.view.records import ResolvedEndpoint
 
 

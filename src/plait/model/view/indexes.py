@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from typing import Generic, TypeVar
 
-from plait.model.policy import Rule
-from plait.model.slots import other_side
+from plait.model.security.policy import Rule
+from plait.model.security.slots import other_side
 from plait.model.view.records import Key, KeyKind, ResolvedEndpoint, ViewRecord
 
 Members = Mapping[str, ViewRecord]

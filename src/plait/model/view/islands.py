@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from plait.model.routers import Peering, Router, RouterInterface
-from plait.model.topology import Route, Topology
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import Route, Topology
 from plait.model.view.indexes import Indexes
 from plait.model.view.records import Key, ViewRecord
 

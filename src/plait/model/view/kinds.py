@@ -4,18 +4,18 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from plait.model.collectors import Collector
-from plait.model.container_dns import ContainerDns
-from plait.model.direct import DirectConnection
+from plait.model.cluster.grants import Confinement
+from plait.model.engines.container_dns import ContainerDns
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
-from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
-from plait.model.grants import Confinement
-from plait.model.lookups import OnDemandNetwork, Question
+from plait.model.networks.lookups import OnDemandNetwork, Question
 from plait.model.numbers import Space
-from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
-from plait.model.routers import Peering, Router, RouterInterface
+from plait.model.routing.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
+from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.security.policy import AddressEntry, AddressGroup, Group, Rule
+from plait.model.security.slots import slots_of
 from plait.model.services import Backend, BackendHealth, Service
-from plait.model.slots import slots_of
+from plait.model.underlay.collectors import Collector
+from plait.model.underlay.direct import DirectConnection
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.indexes import logging_rules, number_outside, twins
 from plait.model.view.records import (

@@ -3,18 +3,24 @@
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar, cast
 
-from plait.model.collectors import Collector
-from plait.model.direct import DirectConnection
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import AT_FLOATING, FloatingAddress, HostSnatAddresses, Publication, snat_ports
-from plait.model.grants import Confinement
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
-from plait.model.policy import AddressEntry, Group, Rule
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.segments import DirectLink
 from plait.model.recent import memo
-from plait.model.routers import Router, RouterInterface
-from plait.model.segments import DirectLink
+from plait.model.routing.external import (
+    AT_FLOATING,
+    FloatingAddress,
+    HostSnatAddresses,
+    Publication,
+    snat_ports,
+)
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import Route
+from plait.model.security.policy import AddressEntry, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
-from plait.model.topology import Route
+from plait.model.underlay.collectors import Collector
+from plait.model.underlay.direct import DirectConnection
 from plait.model.view.indexes import Members, holders, logging_rules, twins
 from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.qos import Qos, TrafficDirection
-from plait.model.routers import Router
+from plait.model.networks.qos import Qos, TrafficDirection
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key
 from plait.model.view.view import View

@@ -21,11 +21,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.model.collectors import Collector
-from plait.model.external import AT_FLOATING
-from plait.model.routers import Peering, Router, StaticRoute
+from plait.model.routing.external import AT_FLOATING
+from plait.model.routing.routers import Peering, Router, StaticRoute
+from plait.model.routing.topology import Span, span
 from plait.model.services import Backend, Service
-from plait.model.topology import Span, span
+from plait.model.underlay.collectors import Collector
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Arrival
 from plait.model.view.view import View

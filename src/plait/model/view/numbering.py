@@ -7,10 +7,10 @@ The same view and the same numbers before give the same numbers after.
 from collections.abc import Iterable, Iterator
 
 from plait.model.entities import LiveHost, Network
-from plait.model.external import HostSnatAddresses
 from plait.model.numbers import Space, assign
-from plait.model.policy import Group
-from plait.model.routers import Router
+from plait.model.routing.external import HostSnatAddresses
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Group
 from plait.model.services import Backend, Service
 from plait.model.view.direct import numbers_of
 from plait.model.view.hooks import FEATURE_VIEW

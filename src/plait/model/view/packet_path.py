@@ -10,9 +10,9 @@ import msgspec
 
 from plait.model.checks import ip
 from plait.model.entities import Network, Port, Subnet
-from plait.model.flooding import is_switch_port
-from plait.model.routers import Router, RouterInterface, StaticRoute
-from plait.model.topology import Hop, Route, Topology, span
+from plait.model.networks.flooding import is_switch_port
+from plait.model.routing.routers import Router, RouterInterface, StaticRoute
+from plait.model.routing.topology import Hop, Route, Topology, span
 from plait.model.view.records import RemotePrefix
 
 _NOT_ROUTED = ("169.254.0.0/16", "224.0.0.0/4", "fe80::/10", "ff00::/8")

@@ -9,10 +9,10 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from plait.features import FeatureKey
-from plait.model.collectors import Collector
 from plait.model.entities import LiveHost, Network, Port, Transport
-from plait.model.observation import Cause, Observation
-from plait.model.segments import DirectLink
+from plait.model.health.observation import Cause, Observation
+from plait.model.networks.segments import DirectLink
+from plait.model.underlay.collectors import Collector
 
 _CoreKey = Literal[
     # Single things.

@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from ipaddress import ip_network
 
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.host_address import resolver_of
-from plait.model.host_uplink import ROUTES, SUBNETS, is_host_uplink
-from plait.model.topology import span
+from plait.model.networks.host_address import resolver_of
+from plait.model.routing.host_uplink import ROUTES, SUBNETS, is_host_uplink
+from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import RouteClaim, RoutedSubnet
 from plait.model.view.view import View

@@ -3,7 +3,7 @@
     a host with endpoints behind such a router --- each of the router's gateway hosts
     a gateway host                             --- the router's other gateway hosts
 
-Rule 1: the first live host in the order of preference (`model/uplinks.py`) is active.
+Rule 1: the first live host in the order of preference (`model/routing/uplinks.py`) is active.
 Rule 2: a host without a working uplink comes last on its own list; the other hosts treat it as dead
 meanwhile.
 
@@ -13,7 +13,7 @@ Both ends of a pair derive the same result, so neither asks the other. Pure.
 from collections.abc import Collection, Iterator, Sequence
 
 from plait.model.entities import Endpoint
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.view.view import View
 
 

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.dns_names import names_of_port
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Transport
-from plait.model.flooding import RESERVED
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.mesh import INTERNET_MTU_BYTES
-from plait.model.routers import RouterInterface
+from plait.model.networks.dns_names import names_of_port
+from plait.model.networks.flooding import RESERVED
+from plait.model.routing.routers import RouterInterface
 from plait.model.services import Backend, Service
-from plait.model.tunnels import DEFAULT_PORTS
+from plait.model.underlay.mesh import INTERNET_MTU_BYTES
+from plait.model.underlay.tunnels import DEFAULT_PORTS
 from plait.model.view.announced import granted_backends
 from plait.model.view.kinds import view_kinds
 from plait.model.view.records import KeyKind

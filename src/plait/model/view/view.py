@@ -15,7 +15,6 @@ Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
-from plait.model.dns_names import names_of_port
 from plait.model.entities import (
     MAX_MTU_BYTES,
     MIN_MTU_BYTES,
@@ -25,12 +24,13 @@ from plait.model.entities import (
     Port,
     Transport,
 )
-from plait.model.external import Publication, uplink_mtu_bytes
-from plait.model.flooding import FRAMES, REQUESTS, with_reserved
-from plait.model.routers import Router, RouterInterface
-from plait.model.segments import DirectLink
+from plait.model.networks.dns_names import names_of_port
+from plait.model.networks.flooding import FRAMES, REQUESTS, with_reserved
+from plait.model.networks.segments import DirectLink
+from plait.model.routing.external import Publication, uplink_mtu_bytes
+from plait.model.routing.routers import Router, RouterInterface
+from plait.model.routing.topology import Route, host_prefix
 from plait.model.services import Service
-from plait.model.topology import Route, host_prefix
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.direct import usable_links
 from plait.model.view.hooks import FEATURE_VIEW

@@ -10,6 +10,7 @@ networks        a network
 swarm           a swarm's nodes, services and tasks; plugins
 objects         the other answers: the installation, images, events
 settings        dockerd's settings that the API does not show
+dockerd         the running dockerd and its files
 activation      Docker's socket, which is not used while a connection would start Docker
 selection       the rule for which Docker a command uses
 

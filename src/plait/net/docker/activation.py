@@ -11,7 +11,7 @@ from contextlib import aclosing, suppress
 from pathlib import Path
 
 from plait.net.docker.api_version import VersionedApi
-from plait.net.unix_http import listen
+from plait.net.http.unix_http import listen
 
 _PROC = Path("/proc")
 _LISTENS = "00010000"

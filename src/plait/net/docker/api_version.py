@@ -23,7 +23,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.net.docker.objects import EngineObject
-from plait.net.unix_http import HttpError, whole
+from plait.net.http.unix_http import HttpError, whole
 
 # Commands don't configure structlog, which would then write into their results on standard output.
 log = logging.getLogger("plait.docker")

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.model.applications import DataMount
-from plait.model.docker import INTERFACE_NAME, OVERRIDE_FILE
-from plait.model.service_data import is_data, source_name
+from plait.model.compose.applications import DataMount
+from plait.model.compose.service_data import is_data, source_name
+from plait.model.engines.docker import INTERFACE_NAME, OVERRIDE_FILE
 from plait.net.docker.objects import EngineObject
 
 _GUEST = "container:"

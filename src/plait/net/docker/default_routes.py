@@ -10,8 +10,9 @@ from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
-from plait.net import dockerd, links
-from plait.net.namespaces import inside
+from plait.net.devices import links
+from plait.net.devices.namespaces import inside
+from plait.net.docker import dockerd
 
 _METRIC = 2000
 """Docker can still add a route of its own, which then wins."""

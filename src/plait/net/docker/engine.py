@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from plait.model.docker import DRIVER, NetworkDefinition
+from plait.model.engines.docker import DRIVER, NetworkDefinition
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
@@ -23,7 +23,7 @@ from plait.net.docker.swarm import (
     ListedTask,
     SwarmObject,
 )
-from plait.net.unix_http import HttpError, whole
+from plait.net.http.unix_http import HttpError, whole
 
 T = TypeVar("T")
 TROUBLE = (OSError, HttpError, msgspec.DecodeError)

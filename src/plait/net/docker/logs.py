@@ -11,7 +11,7 @@ import msgspec
 
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.objects import EngineObject
-from plait.net.unix_http import HttpError, whole
+from plait.net.http.unix_http import HttpError, whole
 
 _PING_S = 10.0
 

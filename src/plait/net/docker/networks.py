@@ -5,7 +5,7 @@ from ipaddress import ip_network
 
 import msgspec
 
-from plait.model.docker import AddressPool, NetworkDefinition
+from plait.model.engines.docker import AddressPool, NetworkDefinition
 from plait.net.docker.objects import EngineObject
 
 GAP = "plait-gap-"

@@ -14,10 +14,10 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from plait.model.checks import Invalid
-from plait.net import programs
 from plait.net.docker.api_version import VersionedApi
 from plait.net.docker.engine import TIMEOUT_S, TROUBLE, DockerEngine
-from plait.net.unix_http import listen
+from plait.net.http.unix_http import listen
+from plait.net.processes import programs
 
 _SELECTORS = ("DOCKER_HOST", "DOCKER_CONTEXT")
 _TLS = ("DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from plait.input_file import document_text
-from plait.model.docker import BRIDGE
-from plait.net.dockerd import Dockerd
+from plait.model.engines.docker import BRIDGE
+from plait.net.docker.dockerd import Dockerd
+from plait.runtime.input_file import document_text
 
 _DIRECT_ROUTING = ("allow-direct-routing", "bridge-accept-fwmark")
 

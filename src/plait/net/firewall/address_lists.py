@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from plait.model.topology import Span, span
+from plait.model.routing.topology import Span, span
 from plait.net.firewall.matches import Condition, Packet, Unnamed, without_comments
 
 _SHORTEST = 16

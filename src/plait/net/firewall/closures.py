@@ -9,10 +9,10 @@ from dataclasses import replace
 from itertools import groupby
 from typing import NamedTuple
 
-from plait.model import fault_kinds
-from plait.model.faults import Fault
-from plait.model.host_uplink import DEVICE, Listener, version_of
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import abridged
+from plait.model.routing.host_uplink import DEVICE, Listener, version_of
 from plait.net.firewall.forward_rules import behind_docker, later_refusal, operators_part, without_kept
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, Unnamed

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_network
 
-from plait.model.host_uplink import DEVICE
-from plait.model.topology import Span, span
+from plait.model.routing.host_uplink import DEVICE
+from plait.model.routing.topology import Span, span
 from plait.net.firewall.listing import Chain, Table
 from plait.net.firewall.matches import Packet
 

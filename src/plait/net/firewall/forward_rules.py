@@ -18,8 +18,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.model.host_uplink import DEVICE, version_of
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.model.routing.host_uplink import DEVICE, version_of
 from plait.net.firewall.docker_rules import is_written_by_docker
 from plait.net.firewall.docker_user import bridges
 from plait.net.firewall.listing import NFT, Chain, Table

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
+from plait.net.devices.namespaces import NamespaceUnusable, output
 from plait.net.firewall.address_lists import RuleIndex
-from plait.net.namespaces import NamespaceUnusable, output
 
 NFT = "nft"
 _IPTABLES = {4: "iptables", 6: "ip6tables"}

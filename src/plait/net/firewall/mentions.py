@@ -19,8 +19,8 @@ from ipaddress import ip_network
 from itertools import takewhile
 from typing import NamedTuple
 
-from plait.model.host_uplink import version_of
-from plait.model.topology import Span, span
+from plait.model.routing.host_uplink import version_of
+from plait.model.routing.topology import Span, span
 from plait.net.firewall import moves
 from plait.net.firewall.docker_rules import is_written_by_docker
 from plait.net.firewall.forward_rules import behind_docker, is_dockers

@@ -11,8 +11,8 @@ from functools import partial
 from itertools import product
 from typing import NamedTuple
 
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.model.host_uplink import DEVICE, version_of
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.model.routing.host_uplink import DEVICE, version_of
 from plait.net.firewall.closures import TRANSLATED
 from plait.net.firewall.forward_rules import egress, operators_part
 from plait.net.firewall.listing import Chain, Table

@@ -1,4 +1,4 @@
-"""The kernel's side of the host uplink; `model/host_uplink.py` has the idea.
+"""The kernel's side of the host uplink; `model/routing/host_uplink.py` has the idea.
 
 link        the veth pair between the switch and the host, with its addresses and routes
 forwarding  IP forwarding, switched on without cutting the host off or making it a router for others

@@ -22,12 +22,12 @@ from typing import Literal
 
 import msgspec
 
-from plait.input_file import document_text
 from plait.model import formats
-from plait.model.container_dns import Upstream
-from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
-from plait.net import host_dns
-from plait.net.dockerd import DAEMON_JSON, Dockerd
+from plait.model.engines.container_dns import Upstream
+from plait.model.networks.host_address import LINK_LOCAL_V4, RESOLVERS
+from plait.net.docker.dockerd import DAEMON_JSON, Dockerd
+from plait.net.ip import host_dns
+from plait.runtime.input_file import document_text
 
 QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
 """The match of these queries in nftables."""

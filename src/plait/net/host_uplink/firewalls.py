@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from plait.model.host_uplink import version_of
+from plait.model.routing.host_uplink import version_of
+from plait.net.devices.namespaces import NamespaceUnusable, run
 from plait.net.firewall import forward_rules, listing
 from plait.net.firewall.forward_rules import Edit
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import Packet
 from plait.net.host_uplink import link
 from plait.net.host_uplink.link import DEVICE
-from plait.net.namespaces import NamespaceUnusable, run
 
 _FIREWALLD, _ZONE = "inet firewalld", "--zone=trusted"
 _ROUNDS = 5

@@ -15,10 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from plait.migrations.forwarding import guarded_devices
-from plait.net import links, sysctl
+from plait.net.devices import links
 from plait.net.host_uplink import link
 from plait.net.host_uplink.link import DEVICE
 from plait.net.host_uplink.ruleset import Guard
+from plait.net.ip import sysctl
 
 _SWITCH = {4: sysctl.NET / "ipv4/ip_forward", 6: sysctl.NET / "ipv6/conf/all/forwarding"}
 _OF_DEVICES = {4: "ipv4/conf/*/forwarding", 6: "ipv6/conf/*/force_forwarding"}

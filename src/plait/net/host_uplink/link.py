@@ -15,17 +15,18 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from plait.model import host_uplink
-from plait.model.host_address import RESERVED
-from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
-from plait.model.topology import host_prefix, span
+from plait.model.networks.host_address import RESERVED
+from plait.model.routing import host_uplink
+from plait.model.routing.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
+from plait.model.routing.topology import host_prefix, span
 from plait.model.view.records import RoutedSubnet
-from plait.net import links, routing, sysctl
-from plait.net.namespaces import batch, output
-from plait.net.netlink import all_addresses
-from plait.net.netlink_messages import attributes, join, messages
-from plait.net.offloads import checksum_offload_off
-from plait.net.routing import Address, DeviceRoute
+from plait.net.devices import links
+from plait.net.devices.namespaces import batch, output
+from plait.net.devices.offloads import checksum_offload_off
+from plait.net.ip import routing, sysctl
+from plait.net.ip.netlink import all_addresses
+from plait.net.ip.netlink_messages import attributes, join, messages
+from plait.net.ip.routing import Address, DeviceRoute
 
 DEVICE, TO_SWITCH = host_uplink.DEVICE, "plait-uplink"
 _SETTINGS = {

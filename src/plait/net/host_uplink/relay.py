@@ -8,8 +8,8 @@ port. The descriptor is a listening unix socket. A request there is one line of 
 `Port`. The answer is one line, with an error number for each; 0: the port is held. PORTS is a JSON
 object with the ports whose sockets the process inherits, by descriptor.
 
-The process keeps its ports and clients when it runs its program again (`net/reexec.py`). That can happen
-between any two callbacks, so a client's bytes stay in its socket until they are sent.
+The process keeps its ports and clients when it runs its program again (`processes/reexec.py`). That can
+happen between any two callbacks, so a client's bytes stay in its socket until they are sent.
 
 Most hosts run it for years without a client, so it imports little.
 """
@@ -24,9 +24,9 @@ from ipaddress import ip_address
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import Any, NamedTuple
 
-from plait.net import reexec
-from plait.net.poller import Poller
-from plait.net.sockets import bound, is_connected
+from plait.net.processes import reexec
+from plait.net.processes.poller import Poller
+from plait.net.transport.sockets import bound, is_connected
 
 MOST_SENDERS = 2048
 """The UDP clients that one port remembers. A further one replaces the one that was silent for longest."""

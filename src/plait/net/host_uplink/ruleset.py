@@ -22,8 +22,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.flows.alias import FIRST_CHECK_PORT
-from plait.model.host_address import LINK_LOCAL_V4
-from plait.model.host_uplink import (
+from plait.model.messages import socket_text
+from plait.model.networks.host_address import LINK_LOCAL_V4
+from plait.model.routing.host_uplink import (
     DNS_CLIENT,
     EVERY_ADDRESS,
     GATEWAY,
@@ -33,13 +34,12 @@ from plait.model.host_uplink import (
     Listener,
     version_of,
 )
-from plait.model.messages import socket_text
-from plait.model.policy import Protocol
-from plait.model.topology import span
-from plait.net.conntrack import Connection
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
 from plait.net.host_uplink.docker_dns import QUERY
 from plait.net.host_uplink.link import DEVICE
-from plait.net.nftables import chain
+from plait.net.netfilter.conntrack import Connection
+from plait.net.netfilter.nftables import chain
 from plait.wire.internet import PROTO_GRE, PROTO_TCP, PROTO_UDP
 
 TABLE = "inet plait-host"

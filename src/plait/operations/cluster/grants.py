@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
-from plait.model.grants import Grant, joined
+from plait.model.cluster.grants import Grant, joined
 from plait.operations.operation import UsageError
 from plait.store.api import Store
 

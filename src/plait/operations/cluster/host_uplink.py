@@ -11,8 +11,8 @@ from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model import spelling
 from plait.model.entities import Network
-from plait.model.external import ReservedPorts
-from plait.model.host_uplink import ABILITY
+from plait.model.routing.external import ReservedPorts
+from plait.model.routing.host_uplink import ABILITY
 from plait.model.view.routed_subnets import is_routed_by
 from plait.operations.operation import Context, Operations, UsageError, names_of
 from plait.operations.results import Result, detailed

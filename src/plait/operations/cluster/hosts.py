@@ -11,15 +11,15 @@ from plait.intent.cluster.host_states import HostState, host_states, read_host
 from plait.intent.cluster.mesh_keys import HostKey, host_keys, request_keys
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import InUse, NotFound, some
+from plait.model.cluster.grants import Grant
+from plait.model.cluster.membership import Admission
 from plait.model.entities import Host
-from plait.model.grants import Grant
-from plait.model.host_uplink import is_private
-from plait.model.membership import Admission
+from plait.model.routing.host_uplink import is_private
 from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import BadParameter, Context, Operations, UsageError, names_of, timeout_option
 from plait.operations.results import Columns, Result, detailed, named, tabulated
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreDenied
 from plait.store.reads import readable

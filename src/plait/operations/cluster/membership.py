@@ -11,10 +11,10 @@ import click
 
 from plait.intent import Intent
 from plait.intent.cluster.host_states import Pool, host_states, read_hosts, read_pool
+from plait.model.cluster.membership import Admission, enforces_roles
+from plait.model.cluster.pool import PoolMember
 from plait.model.codec import decode
-from plait.model.membership import Admission, enforces_roles
 from plait.model.messages import Message
-from plait.model.pool import PoolMember
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import CommandError, Context, agent_socket, names_of, operation
 from plait.operations.results import Columns, Result, tabulated
@@ -124,7 +124,7 @@ async def encrypt(context: Context, lower_mtu: bool) -> Result[list[EncryptionRo
     host is SEALED once it accepts only encrypted tunnels.
     """
     from plait.intent.cluster.mesh_keys import obstacle, switch_on
-    from plait.model.mesh import Encryption
+    from plait.model.underlay.mesh import Encryption
 
     wanted = Encryption.WIREGUARD if lower_mtu else Encryption.MIGRATE
     rows = [

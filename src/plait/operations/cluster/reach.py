@@ -9,7 +9,7 @@ import click
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import CommandError, Context, Operations, agent_socket, timeout_option
 from plait.operations.results import Columns, Result, tabulated
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 
 if TYPE_CHECKING:
     from plait.intent.cluster.gossip_keys import Held

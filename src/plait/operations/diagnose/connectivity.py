@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, TypedDict
 import click
 
 from plait.intent.errors import counted
-from plait.model.connectivity import Check, Outcome
 from plait.model.entities import TransportChoice
+from plait.model.health.connectivity import Check, Outcome
 from plait.operations.operation import Context, object_option, operation
 from plait.operations.results import Block, Columns, Headline, Result, Table
 

@@ -9,20 +9,20 @@ from typing import NoReturn, TypedDict
 import click
 from msgspec.structs import replace
 
-from plait import agentless
 from plait.diagnose.agent_view import REFUSAL_CALL, AgentView
 from plait.diagnose.problems import AcceptedRow, PairOfHosts, ProblemRow, accepted_row, line_of, row_of
 from plait.diagnose.status import HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
-from plait.model import fault_kinds
 from plait.model.entities import KERNEL_FORWARDS, Problem
+from plait.model.health import fault_kinds
 from plait.model.messages import Message
-from plait.net.vswitch.types import USERSPACE
+from plait.net.ovs.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
 from plait.operations.operation import Context, operation
 from plait.operations.results import Block, Columns, Result, Table
-from plait.retry import Retry
+from plait.runtime import agentless
+from plait.runtime.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreUnavailable
 from plait.store.follow import reread

@@ -7,7 +7,7 @@ import click
 
 from plait.features.observe.rows import live_row
 from plait.model import spelling
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.operations.diagnose.trace_text import (
     TraceAnswer,

@@ -11,9 +11,9 @@ from plait.diagnose.who import who as ask
 from plait.diagnose.who.inside import ALL_PORTS, Allowed, AllowedSender, TrafficFilter
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
-from plait.model.policy import Protocol
+from plait.model.routing.topology import span
+from plait.model.security.policy import Protocol
 from plait.model.spelling import KnownProtocol
-from plait.model.topology import span
 from plait.operations.diagnose.why import PROTOCOLS
 from plait.operations.operation import Context, UsageError, names_of, operation
 from plait.operations.results import Block, Columns, Result, Row, Table

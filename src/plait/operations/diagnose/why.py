@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 import click
 
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.operations.diagnose.why_text import (
     ends,
@@ -109,7 +109,7 @@ async def why(
     question = _question(number, **asked)
     stand_in = ""
     if client is None and source == "internet" and not await _has_port(context, source):
-        from plait.model.domains import SOME_PUBLIC_ADDRESS
+        from plait.model.security.domains import SOME_PUBLIC_ADDRESS
 
         stand_in = "" if asked["from_address"] else SOME_PUBLIC_ADDRESS[6 if ":" in to else 4]
         client = asked["from_address"] or stand_in

@@ -7,7 +7,7 @@ connections from outside.
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from plait.model.containers import CONTAINER, PORT
+from plait.model.engines.containers import CONTAINER, PORT
 from plait.model.messages import socket_text
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from plait.diagnose.service import BackendChoice, Served
     from plait.diagnose.to_outside import Leaving
     from plait.intent.lookup.stored_view import Stored
-    from plait.model.verdict import Judgement
+    from plait.model.security.verdict import Judgement
 
 SHOWN_WHOLE = 3
 """The number of backends whose paths are shown; all of them are in the JSON."""

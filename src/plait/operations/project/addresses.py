@@ -5,7 +5,7 @@ import click
 from plait.fields.policy import AddressGroupFields, AddressGroupRow, address_group_rows
 from plait.intent import Intent
 from plait.intent.lookup import listing
-from plait.model.policy import AddressGroup
+from plait.model.security.policy import AddressGroup
 from plait.operations import batch
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, set_flags

@@ -18,8 +18,8 @@ from plait.intent.cluster.applications import with_end, without_placement
 from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.cluster.deployed import is_stored, read_deployed
 from plait.intent.errors import Ambiguous, NotFound
-from plait.model.applications import Application, Mode
-from plait.model.compose_projects import is_ending_on
+from plait.model.compose.applications import Application, Mode
+from plait.model.compose.compose_projects import is_ending_on
 from plait.model.messages import Message
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection

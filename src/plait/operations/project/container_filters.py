@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from plait.model.container_records import DOCKER, HEALTHS, STATES, ContainerRecord, PortRange
+from plait.model.engines.container_records import DOCKER, HEALTHS, STATES, ContainerRecord, PortRange
 from plait.operations.lists import OwnFilter
 from plait.operations.operation import UsageError
 

@@ -14,7 +14,7 @@ from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.errors import some
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.model import checks
-from plait.model.container_records import STATES, ContainerRecord
+from plait.model.engines.container_records import STATES, ContainerRecord
 from plait.model.messages import Message
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import Context, operation

@@ -17,8 +17,8 @@ from plait.intent import Intent
 from plait.intent.external.publishing import parse_numbers
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
-from plait.model.external import FloatingAddress, Publication
-from plait.model.host_uplink import listen_addresses
+from plait.model.routing.external import FloatingAddress, Publication
+from plait.model.routing.host_uplink import listen_addresses
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags
 from plait.operations.operation import Context, Operations, UsageError, names_of, object_option, operation

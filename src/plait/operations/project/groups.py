@@ -6,7 +6,7 @@ from plait.fields.policy import GroupFields, GroupRow, RuleRow, group_rows, rule
 from plait.intent.errors import some
 from plait.intent.lookup import listing, names
 from plait.model.entities import Port
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.operations import batch
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 import click
 
 from plait.features.suggest.parameters import RecordingFile
-from plait.input_file import document_text
 from plait.intent import Intent
 from plait.intent.errors import NotConfirmed, counted, some
 from plait.manifest.applying import Applier
@@ -24,10 +23,11 @@ from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
 from plait.manifest.text.yaml_text import to_yaml
 from plait.model.checks import Invalid
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.operations.operation import BadParameter, Context, Decorated, UsageError, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
+from plait.runtime.input_file import document_text
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 

@@ -10,7 +10,7 @@ from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
 from plait.model.entities import Network, Subnet
-from plait.model.segments import place_of
+from plait.model.networks.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError
@@ -128,7 +128,7 @@ async def _lists(intent: Intent, ref: str) -> Row:
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
     from plait.intent.restrictions import NamedRestrictions
-    from plait.model.route_targets import excess_targets
+    from plait.model.routing.route_targets import excess_targets
 
     if "name" in settings:
         await NamedRestrictions(context.intent).before_network_rename(network, settings["name"])
@@ -154,7 +154,7 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 
     The other side needs the same VNI and route target. Traffic with it is not encrypted.
     """
-    from plait.model.route_targets import excess_targets
+    from plait.model.routing.route_targets import excess_targets
 
     before = await context.intent.networks.get(network)
     shared = await context.intent.networks.share(network, targets)

@@ -301,10 +301,10 @@ async def libvirt(context: Context, port: str, bridge: str) -> Result[LibvirtInt
 
     A port without a device then follows its machine to the host where it starts or migrates to.
     """
-    from plait.model.libvirt import interface_xml
+    from plait.model.networks.libvirt import interface_xml
     from plait.model.view.records import Change
     from plait.model.view.view import View
-    from plait.net.vswitch.types import USERSPACE
+    from plait.net.ovs.vswitch.types import USERSPACE
 
     checks.device(bridge)
     intent, view = context.intent, View("")

@@ -12,10 +12,10 @@ from plait.intent.restrictions import NamedRestrictions, own_group
 from plait.intent.targets import Target
 from plait.model import spelling
 from plait.model.entities import Network, Port
-from plait.model.external import FloatingAddress
-from plait.model.policy import Group
-from plait.model.qos import Qos, TrafficDirection
-from plait.model.routers import Router
+from plait.model.networks.qos import Qos, TrafficDirection
+from plait.model.routing.external import FloatingAddress
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Group
 from plait.operations.operation import Context, Operations, UsageError, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.project.restrictions import check_lasting

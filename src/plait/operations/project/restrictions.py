@@ -13,11 +13,11 @@ from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import NamedRestrictions, end_name
 from plait.intent.targets import Target
 from plait.model import spelling
-from plait.model.containers import PORT, container_key
+from plait.model.engines.containers import PORT, container_key
 from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT
-from plait.model.policy import Group
-from plait.model.qos import Qos
-from plait.model.restrictions import Subject
+from plait.model.networks.qos import Qos
+from plait.model.security.policy import Group
+from plait.model.security.restrictions import Subject
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Settings
 from plait.operations.operation import Context, operation

@@ -25,9 +25,10 @@ from plait.intent import Intent
 from plait.intent.cluster.gateway_hosts import read_gateway_hosts
 from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
-from plait.model import checks, host_uplink, spelling
-from plait.model.external import V6Egress
-from plait.model.routers import Router
+from plait.model import checks, spelling
+from plait.model.routing import host_uplink
+from plait.model.routing.external import V6Egress
+from plait.model.routing.routers import Router
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError, names_of, object_option
@@ -143,7 +144,7 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @set_flags(RouterFields, "import-target export-target enabled multicast")
 async def set_(context: Context, router: str, settings: Settings) -> Result[RouterRow]:
     """Change a router."""
-    from plait.model.route_targets import excess_targets
+    from plait.model.routing.route_targets import excess_targets
 
     if not settings:
         raise UsageError("nothing to change", "give --name or another option")

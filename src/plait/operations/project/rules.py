@@ -16,10 +16,11 @@ from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
-from plait.model import checks, domains, spelling
+from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.policy import BY_COMMAND, Action, Direction, Protocol, Rule
+from plait.model.security import domains
+from plait.model.security.policy import BY_COMMAND, Action, Direction, Protocol, Rule
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
     Context,

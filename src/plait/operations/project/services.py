@@ -24,7 +24,7 @@ from plait.intent.lookup import listing
 from plait.intent.services.backend_spec import parse_key
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
 from plait.model.checks import Invalid
-from plait.model.containers import by_container
+from plait.model.engines.containers import by_container
 from plait.model.entities import Port
 from plait.model.services import Backend, Service
 from plait.operations.lists import ListOf

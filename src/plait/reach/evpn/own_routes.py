@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint
-from plait.model.faults import Fault
-from plait.model.routers import router_mac
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
+from plait.model.routing.routers import router_mac
 from plait.reach.api import Place
 from plait.reach.evpn.records import Attribute, decode_record, encode_record
 from plait.reach.evpn.routes import (

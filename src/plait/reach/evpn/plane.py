@@ -21,8 +21,8 @@ import msgspec
 import structlog
 
 from plait.model.entities import Endpoint, LiveHost
-from plait.model.faults import Fault
-from plait.model.route_targets import is_wildcard
+from plait.model.health.faults import Fault
+from plait.model.routing.route_targets import is_wildcard
 from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable, require_own
 from plait.reach.evpn import report
 from plait.reach.evpn.codec import Withdrawal, decode, encode, encode_membership, withdrawal_of
@@ -40,7 +40,7 @@ from plait.reach.evpn.vteps import Vteps
 from plait.reach.evpn.wrapping import Wrapping
 from plait.reach.hosts import Living
 from plait.reach.refusals import Refusals
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.reach")

@@ -5,7 +5,7 @@ from typing import Any
 
 import structlog
 
-from plait.model.route_targets import public_targets
+from plait.model.routing.route_targets import public_targets
 from plait.reach.evpn.codec import EVPN
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.routes import (

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from plait.model.entities import Transport
 from plait.model.recent import memo
-from plait.model.route_targets import has_private_target, public_targets
-from plait.model.topology import host_prefix, span
+from plait.model.routing.route_targets import has_private_target, public_targets
+from plait.model.routing.topology import host_prefix, span
 
 Targets = frozenset[str]
 

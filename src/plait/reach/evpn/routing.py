@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 
 from plait.model.entities import Transport
-from plait.model.routers import MAX_NEXT_HOPS
+from plait.model.routing.routers import MAX_NEXT_HOPS
 from plait.model.view.records import RemotePrefix, RemoteRouter
 from plait.reach.evpn.routes import ENCAPSULATIONS, Learner, PrefixRoute
 from plait.reach.evpn.table import Spot, Table

@@ -10,7 +10,7 @@
     unreachable.py unreachable members that may return
     outbox.py      messages, joined into packets; logs with recent changes
     node.py        one host, all of the above joined: bytes and time in, packets and events out
-    shell.py       the same with sockets (net/gossip.py) and a clock
+    shell.py       the same with sockets (net/transport/gossip.py) and a clock
     key_ring.py    the keys that encrypt packets, in the store and on disk
     identity.py    the key by which this host signs
     liveness.py    the live hosts, by leases and by gossip

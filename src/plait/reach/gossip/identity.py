@@ -9,7 +9,7 @@ from pathlib import Path
 
 import structlog
 
-from plait.net.files import read_secret, write_secret
+from plait.net.disk.files import read_secret, write_secret
 from plait.wire.gossip.signing import SECRET_BYTES, Ed25519Signer
 
 log = structlog.get_logger("plait.gossip")

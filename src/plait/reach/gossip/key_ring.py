@@ -15,7 +15,7 @@ import structlog
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity
-from plait.net.files import read_secret, write_secret
+from plait.net.disk.files import read_secret, write_secret
 from plait.store import keys
 from plait.store.api import ABSENT, KeyAt, Put, Store, StoreError
 from plait.store.follow import Changes, Full, follow

@@ -15,8 +15,8 @@ from contextlib import aclosing
 
 from plait.model.entities import LiveHost
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp, Living
+from plait.runtime.tasks import wait_at_most
 from plait.store.follow import Available, Unavailable
-from plait.tasks import wait_at_most
 
 _SLOW_STORE_S = 1.0
 

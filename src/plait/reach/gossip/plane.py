@@ -54,8 +54,8 @@ from plait.reach.gossip.stores import STORE, FollowedStores
 from plait.reach.hosts import Living
 from plait.reach.records import PortEvent, Records
 from plait.reach.refusals import Refusals
-from plait.retry import Retry
-from plait.tasks import next_tick
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import next_tick
 
 log = structlog.get_logger("plait.gossip")
 

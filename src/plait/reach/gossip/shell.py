@@ -8,13 +8,13 @@ from functools import partial
 
 import structlog
 
-from plait.net.gossip import GossipSockets
+from plait.net.transport.gossip import GossipSockets
 from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.knowledge import Contradicted, Event, Unsigned
 from plait.reach.gossip.log import Change
 from plait.reach.gossip.node import Node
 from plait.reach.gossip.options import Timing
-from plait.tasks import first_tick
+from plait.runtime.tasks import first_tick
 from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.encryption import Refused
 

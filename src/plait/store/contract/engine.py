@@ -3,7 +3,7 @@
 import sys
 from asyncio.subprocess import PIPE, Process, create_subprocess_exec
 
-from plait.own_modules import environment
+from plait.runtime.own_modules import environment
 from plait.store.api import Committed, Driver, Put, Revision, Store
 from plait.store.open import open_store
 

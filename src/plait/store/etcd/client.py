@@ -19,8 +19,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from plait.input_file import load_authorities, load_key_pair, read_key_pair, read_pem
-from plait.retry import Retry
+from plait.runtime.input_file import load_authorities, load_key_pair, read_key_pair, read_pem
+from plait.runtime.retry import Retry
 from plait.store.api import StoreError, StoreUnavailable
 from plait.store.etcd.errors import (
     WAY_OUT,

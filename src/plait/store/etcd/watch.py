@@ -25,7 +25,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Self
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
 from plait.store.api import (
     ABSENT,
     Batch,

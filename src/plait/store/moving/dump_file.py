@@ -12,8 +12,8 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from plait.input_file import document_text
 from plait.model import formats
+from plait.runtime.input_file import document_text
 from plait.store.api import Put, StoreError
 from plait.store.limits import check_commit
 from plait.store.moving.records import Records, is_portable

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from plait.model import host_uplink
+from plait.model.routing import host_uplink
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put, Snapshot, Write
 from plait.store.kinds import LOCAL, kinds_with

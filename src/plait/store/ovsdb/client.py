@@ -1,6 +1,6 @@
 """Calls and notifications on one socket to an ovsdb-server.
 
-`net/ovsdb.py` keeps a replica of the rows that it monitors; the reader of a list needs each row only once.
+`ovs/ovsdb.py` keeps a replica of the rows that it monitors; the reader of a list needs each row only once.
 """
 
 import asyncio

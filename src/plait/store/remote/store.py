@@ -18,7 +18,8 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import TypeVar
 
-from plait.retry import Retry
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store.api import (
     Batch,
     CommitsLost,
@@ -42,7 +43,6 @@ from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.remote.connection import ANSWER_TIMEOUT_S, Connection, Head
 from plait.store.remote.servers import unreachable
 from plait.store.url import Address
-from plait.tasks import wait_at_most
 
 T = TypeVar("T")
 

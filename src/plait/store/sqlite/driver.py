@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar, TypeVarTuple, Unpack
 
+from plait.runtime.tasks import wait_at_most
 from plait.store.api import (
     ABSENT,
     Batch,
@@ -34,7 +35,6 @@ from plait.store.interest import Interest, Watch
 from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.sqlite.bell import bell_of
 from plait.store.sqlite.file import HISTORY_BYTES, PATIENCE_S, ChangedKeys, SqliteFile, Synchronous
-from plait.tasks import wait_at_most
 
 _T = TypeVar("_T")
 _Args = TypeVarTuple("_Args")

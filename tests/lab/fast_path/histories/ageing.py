@@ -13,7 +13,7 @@ from plait.features.fastpath.bpf.libbpf import Map, left_maps
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import LabHost
-from plait.net.appctl import AppctlError, appctl
+from plait.net.ovs.appctl import AppctlError, appctl
 
 _TRACKED = re.compile(r"tcp,orig=\(src=(.+?),dst=(.+?),sport=(\d+),dport=(\d+).*zone=(\d+).*timeout=(\d+)")
 _TIMES = {"ways": (16, 24), "openings": (0,), "settings": (8,)}

@@ -25,10 +25,10 @@ from plait.lab.lab import Lab
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.external import V6Egress
-from plait.model.policy import Direction, Protocol
+from plait.model.routing.external import V6Egress
+from plait.model.security.policy import Direction, Protocol
 from plait.model.services import ServicePort
-from plait.net.vswitch.types import KERNEL
+from plait.net.ovs.vswitch.types import KERNEL
 
 BACKEND_PORT, PLAIN_PORT, CLOSED_PORT, ALIAS_PORT = 80, 81, 82, 8080
 """No service has the plain port. The alias is a service's second port for the backends' one."""

@@ -19,7 +19,7 @@ from structlog.testing import capture_logs
 
 from plait.agent.api import calls
 from plait.agent.api.calls import CallFailed, Handler, NoAgent, NotNow, call, listening
-from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
+from plait.net.transport.unix_socket import SocketUnusable, bound_at, sole_owner
 
 
 async def serve(path: Path, handlers: dict[str, Handler]) -> None:

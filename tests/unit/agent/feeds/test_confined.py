@@ -14,13 +14,13 @@ from plait.features.encryption.identities import Identities
 from plait.intent.cluster.host_states import host_states
 from plait.intent.lookup.reading import read_of_host
 from plait.intent.services.merging import merged
+from plait.model.cluster.grants import Confinement, NetworkGrant
+from plait.model.cluster.reachability import PROBES_HOSTS, HostReachability
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Health, LiveHost, Network, ReachMode
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.mesh import MeshHost
-from plait.model.policy import Protocol
-from plait.model.reachability import PROBES_HOSTS, HostReachability
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Declaration, ServicePort
+from plait.model.underlay.mesh import MeshHost
 from plait.model.view.announced import backends_of
 from plait.model.view.records import Change
 from plait.model.view.screening import objection_to

@@ -14,8 +14,8 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.state_cache import from_disk, to_disk
 from plait.model import codec
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.external import RouterGateway
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.view.records import Attachment, Change, Key, Number, Tunnels, Uplinks
 from plait.reach.api import (
     Announced,

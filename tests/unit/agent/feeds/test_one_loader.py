@@ -9,10 +9,10 @@ from plait.features.border.model import BgpNeighbour
 from plait.features.devices.model import Device
 from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
 from plait.model.entities import Entity, LiveHost
-from plait.model.grants import Confinement
-from plait.model.routers import Router
+from plait.model.routing.routers import Router
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
 from plait.store import keys

@@ -12,8 +12,8 @@ from plait.agent.feeds.intent import reach_of
 from plait.features.border.records import NEIGHBOURS
 from plait.model import codec
 from plait.model.entities import Network, Port, Subnet
-from plait.model.policy import Action, AddressEntry, Group, Rule
-from plait.model.routers import Router, RouterInterface, StaticRoute
+from plait.model.routing.routers import Router, RouterInterface, StaticRoute
+from plait.model.security.policy import Action, AddressEntry, Group, Rule
 from plait.model.services import Backend, Service
 from plait.model.view.records import Attachment, Change, Key
 from plait.store import keys

@@ -8,7 +8,7 @@ from plait.agent.punts.dispatch import Punted
 from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost
-from plait.net.openflow_link import SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchUnavailable
 from plait.wire.tunnel_probe import ECHO_NUMBER, MIN_BYTES, TunnelProbe, encode_probe
 
 HOSTS = LiveHost(name="h2", vtep="172.16.0.2"), LiveHost(name="h3", vtep="172.16.0.3")

@@ -10,7 +10,7 @@ from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError, declared
 from plait.agent.options.switch import Datapath
 from plait.model.entities import Transport
-from plait.net.stream import TlsFiles
+from plait.net.transport.stream import TlsFiles
 
 REPOSITORY = Path(__file__).parents[4]
 

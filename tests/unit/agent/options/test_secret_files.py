@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from plait.agent.options import option
 from plait.agent.options.secret_files import close_secret_files
 from plait.cli import interrupts
-from plait.cli.cluster.agent import agent
+from plait.cli.daemons.agent import agent
 from plait.cli.session import Session
 
 SECRET = 'metrics_token = "0123456789abcdef0123456789abcdef"\n'

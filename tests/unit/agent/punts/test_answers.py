@@ -25,8 +25,8 @@ from plait.model.entities import (
     Port,
     Subnet,
 )
-from plait.model.policy import Protocol
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
+from plait.model.security.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Claim, HostServices, LearnedAddresses

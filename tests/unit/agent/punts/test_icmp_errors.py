@@ -16,7 +16,7 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import ROUTER
 from plait.model.entities import Transport
-from plait.model.routers import RouterInterface
+from plait.model.routing.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
 from plait.model.view.view import View

@@ -31,8 +31,8 @@ from plait.model.entities import (
     Port,
     Subnet,
 )
-from plait.model.external import FloatingAddress
-from plait.model.policy import Protocol
+from plait.model.routing.external import FloatingAddress
+from plait.model.security.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.model.view.records import Attachment, Change, EarlierAddresses, LearnedAddresses
 from plait.store import keys

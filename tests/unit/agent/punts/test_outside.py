@@ -15,8 +15,8 @@ from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, sender_without_address
 from plait.flows.punt import Punt
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.external import FloatingAddress, HostSnatAddresses, RouterGateway, V6Egress
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, RouterGateway, V6Egress
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.view.records import Attachment, Change, Neighbour, PeerStates, Uplinks
 from plait.protocols.neighbours import SendQuery, Where
 from plait.wire.announcement import Announcement, encode_announcement

@@ -22,7 +22,7 @@ from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses
+from plait.model.routing.external import HostSnatAddresses
 from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.icmp import IcmpError

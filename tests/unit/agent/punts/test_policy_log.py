@@ -11,7 +11,7 @@ from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.policy_log import log_verdict
 from plait.flows.pipeline import Table
 from plait.model.entities import Port
-from plait.model.policy import Action, Direction, Rule
+from plait.model.security.policy import Action, Direction, Rule
 from plait.model.view.records import Attachment, Change
 from plait.model.view.view import View
 from plait.wire.errors import MalformedMessage

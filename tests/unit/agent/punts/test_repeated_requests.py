@@ -7,7 +7,7 @@ from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.flows.pipeline import Table
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Transport
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.records import Attachment, Change, Tunnels
 from plait.wire.openflow.actions import resubmit

@@ -6,7 +6,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import CachePart, Parts
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.switch.access import SwitchLink
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.model.view.records import Change
 
 

@@ -21,7 +21,7 @@ from plait.model.entities import (
     PortStatus,
     Transport,
 )
-from plait.model.policy import Action, Direction, Group, Rule
+from plait.model.security.policy import Action, Direction, Group, Rule
 from plait.model.view.records import Attachment, Change, Claim, Key, Tunnels
 from plait.reach.watch import WatchReach
 from plait.reconcile.switch import key_of

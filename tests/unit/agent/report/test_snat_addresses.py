@@ -13,9 +13,9 @@ from plait.agent.report.snat_addresses import MAX_CONFLICTS, SnatAddresses
 from plait.intent import Intent, audit
 from plait.intent.external.snat_addresses import claim_exit, exits_of_host
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses, Publication, RouterGateway
-from plait.model.policy import Protocol
-from plait.model.routers import Router
+from plait.model.routing.external import HostSnatAddresses, Publication, RouterGateway
+from plait.model.routing.routers import Router
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Change, Uplinks, WithheldAddress
 from plait.store import keys
 from plait.store.api import Delete, Put

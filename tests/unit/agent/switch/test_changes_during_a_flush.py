@@ -8,10 +8,10 @@ from tests.unit.agent.scene import running
 from plait.agent.engine import Engine
 from plait.agent.switch.stale_connections import RemovedBackends
 from plait.model.entities import FixedAddress
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.records import Change
-from plait.net.openflow_link import SwitchUnavailable
+from plait.net.ovs.openflow_link import SwitchUnavailable
 
 FIRST, SECOND = "10.0.0.1", "10.0.0.2"
 

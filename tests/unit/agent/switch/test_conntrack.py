@@ -8,8 +8,8 @@ from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.conntrack import Conntrack
 from plait.model.entities import LiveHost
 from plait.model.view.records import Change
-from plait.net import conntrack
-from plait.net.vswitch.types import KERNEL
+from plait.net.netfilter import conntrack
+from plait.net.ovs.vswitch.types import KERNEL
 from plait.wire.openflow.mods import FlushConnections
 
 ONE, OTHER = FlushConnections(1), FlushConnections(2)

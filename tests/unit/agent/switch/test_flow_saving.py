@@ -13,10 +13,10 @@ from plait.agent.options.config import Config
 from plait.agent.part import Parts
 from plait.agent.switch import flow_saving
 from plait.agent.switch.flow_saving import FlowSaving
-from plait.cli.cluster.load_flows import load_flows
+from plait.cli.daemons.load_flows import load_flows
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change
-from plait.net.vswitch.saved_flows import (
+from plait.net.ovs.vswitch.saved_flows import (
     FORMAT,
     Entries,
     FlowsUnusable,

@@ -8,8 +8,8 @@ from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
 from plait.apps.mappings import Mapping, Translations, decode_mapping, encode_mapping, mapping_owners
 from plait.model.entities import Port
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway
-from plait.model.routers import Router, RouterInterface
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway
+from plait.model.routing.routers import Router, RouterInterface
 from plait.model.services import Backend
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import SHARED_ZONE, View

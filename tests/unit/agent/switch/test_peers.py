@@ -7,8 +7,8 @@ from tests.unit.agent.scene import running, until
 from plait.agent.switch import peers
 from plait.apps.gateway_hosts import is_active_gateway_host
 from plait.model.entities import LiveHost
-from plait.model.external import RouterGateway
-from plait.model.routers import Router
+from plait.model.routing.external import RouterGateway
+from plait.model.routing.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
 

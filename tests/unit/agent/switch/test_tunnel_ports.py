@@ -7,8 +7,8 @@ from tests.support.ports import free_ports
 
 from plait.agent.switch.tunnel_ports import problem
 from plait.model.entities import LiveHost, Transport
-from plait.model.tunnels import Tunnel
-from plait.net.sockets import UdpPorts, in_use
+from plait.model.underlay.tunnels import Tunnel
+from plait.net.transport.sockets import UdpPorts, in_use
 
 OWN = {Transport.VXLAN: 7948, Transport.GENEVE: 7949, Transport.GRE: 0}
 OLD = [LiveHost(name=f"h{number}", vtep="172.16.0.9") for number in range(2, 7)]

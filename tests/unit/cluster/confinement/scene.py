@@ -8,13 +8,13 @@ from plait.cluster.confinement.committing import Committer
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import confinement_writes
 from plait.intent.errors import NotGranted
+from plait.model.cluster.grants import Grant
+from plait.model.cluster.membership import Admission, ClusterSettings
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port, Subnet
-from plait.model.external import Publication
-from plait.model.grants import Grant
-from plait.model.membership import Admission, ClusterSettings
-from plait.model.policy import Group, Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Group, Protocol
 from plait.model.services import Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import Committed, Delete, Put, Store

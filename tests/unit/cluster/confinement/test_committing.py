@@ -29,9 +29,9 @@ from plait.cluster.confinement.reading import Reading
 from plait.cluster.etcd.key_ranges import is_own
 from plait.cluster.files import Files
 from plait.intent.errors import NotGranted
+from plait.model.cluster.grants import Confinement
+from plait.model.cluster.membership import Admission
 from plait.model.codec import encode
-from plait.model.grants import Confinement
-from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import (
     ABSENT,

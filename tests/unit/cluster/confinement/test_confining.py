@@ -30,12 +30,12 @@ from tests.unit.cluster.confinement.scene import (
 from plait.cluster.confinement import confining, upkeep
 from plait.cluster.confinement.reading import Reading
 from plait.intent import Intent, IntentError
-from plait.model.applications import Application, ApplicationService
+from plait.model.cluster.grants import CONFINES, Confinement, Grant
+from plait.model.cluster.membership import Admission
+from plait.model.compose.applications import Application, ApplicationService
 from plait.model.entities import AddressPair, LiveHost, ReachMode
-from plait.model.grants import CONFINES, Confinement, Grant
-from plait.model.membership import Admission
-from plait.model.mesh import MeshHost
-from plait.model.policy import CLOSED, PERSONAL
+from plait.model.security.policy import CLOSED, PERSONAL
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Delete, Store
 

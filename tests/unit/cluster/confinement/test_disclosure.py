@@ -14,11 +14,11 @@ from plait.features.https.model import HttpRoute, RouteOptions
 from plait.features.https.records import ROUTE
 from plait.features.metadata.model import Metadata
 from plait.intent.errors import NotGranted
-from plait.model.applications import Application, ApplicationService
+from plait.model.cluster.membership import Admission
 from plait.model.codec import decode, encode
-from plait.model.container_records import ContainerRecord
+from plait.model.compose.applications import Application, ApplicationService
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.membership import Admission
 from plait.store import keys
 
 USERS = RouteOptions(users=("ana:$2a$14$" + "h" * 53,))

@@ -26,9 +26,9 @@ from tests.unit.cluster.confinement.scene import (
 )
 
 from plait.model.entities import AddressPair, FixedAddress, Host, Port, Subnet
-from plait.model.external import FloatingAddress, HostSnatAddresses
-from plait.model.mesh import MeshHost
-from plait.model.policy import PERSONAL, Direction, Group, Rule
+from plait.model.routing.external import FloatingAddress, HostSnatAddresses
+from plait.model.security.policy import PERSONAL, Direction, Group, Rule
+from plait.model.underlay.mesh import MeshHost
 
 MESH = MeshHost(name="h2", address="198.19.0.2", public_key="A" * 43 + "=")
 OTHER_MESH = MeshHost(name="m1", address="198.19.0.1", public_key="E" * 43 + "=")

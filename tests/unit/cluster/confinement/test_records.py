@@ -24,7 +24,7 @@ from tests.unit.cluster.confinement.scene import (
 from plait.cluster.confinement import checking
 from plait.intent.commit import spares
 from plait.model.codec import encode
-from plait.model.docker import DockerPool
+from plait.model.engines.docker import DockerPool
 from plait.model.entities import Network
 from plait.store import keys
 from plait.store.kinds import key_of, records_of

@@ -27,15 +27,15 @@ from plait.features.suggest.states import lasting_drops
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import host_states, read_host
 from plait.intent.lookup.known_hosts import older_agents
-from plait.model.accepted_problems import object_of
+from plait.model.cluster.grants import Confinement, NetworkGrant
+from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.codec import decode, encode
+from plait.model.engines.traefik import TraefikReport
 from plait.model.entities import Health, LiveHost, Problem
-from plait.model.grants import Confinement, NetworkGrant
-from plait.model.observation import Cause, End, Filter, Observation, Reason, Report, Sample, Verdict
-from plait.model.openings import OwnAddresses, opening
-from plait.model.policy import Direction
-from plait.model.reachability import PROBES_HOSTS
-from plait.model.traefik import TraefikReport
+from plait.model.health.accepted_problems import object_of
+from plait.model.health.observation import Cause, End, Filter, Observation, Reason, Report, Sample, Verdict
+from plait.model.security.openings import OwnAddresses, opening
+from plait.model.security.policy import Direction
 from plait.model.view.screening import believed
 from plait.store import keys, screened
 from plait.store.api import Put

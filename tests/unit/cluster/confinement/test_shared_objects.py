@@ -25,9 +25,9 @@ from tests.unit.cluster.confinement.scene import (
 from plait.cluster.confinement import shared_objects
 from plait.features.https.model import PLAIN, HttpRoute, RouteOptions, deployed_at
 from plait.intent.services.merging import publication_name
-from plait.model.applications import Application, ApplicationService, DataCopy, DataMount
-from plait.model.policy import Protocol
-from plait.model.service_data import ServiceData
+from plait.model.compose.applications import Application, ApplicationService, DataCopy, DataMount
+from plait.model.compose.service_data import ServiceData
+from plait.model.security.policy import Protocol
 from plait.model.services import (
     Backend,
     BackendHealth,

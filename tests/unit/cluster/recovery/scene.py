@@ -36,10 +36,10 @@ from plait.cluster.recovery.history import history_of
 from plait.cluster.recovery.recovery_plan import Plan
 from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.recovery.standby_keeper import Keeper
+from plait.model.cluster.membership import Admission, ClusterSettings, Recovery
 from plait.model.codec import encode
 from plait.model.entities import Host
-from plait.model.membership import Admission, ClusterSettings, Recovery
-from plait.net import programs
+from plait.net.processes import programs
 from plait.store import keys
 from plait.store.api import Put, StoreError, StoreUnavailable
 from plait.store.etcd.admin import Member

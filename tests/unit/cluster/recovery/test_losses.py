@@ -21,12 +21,12 @@ from plait.features.border.records import neighbour_key
 from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent import Intent
 from plait.intent.domain_groups import destination, groups_for
+from plait.model.cluster.membership import Admission, Recovery
 from plait.model.codec import encode
-from plait.model.docker import DockerNetwork
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Port
-from plait.model.external import Publication
-from plait.model.membership import Admission, Recovery
-from plait.model.policy import CLOSED, PERSONAL, Action, Direction, Group, Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import CLOSED, PERSONAL, Action, Direction, Group, Protocol
 from plait.model.services import Backend, BackendHealth, Declaration, Service
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys

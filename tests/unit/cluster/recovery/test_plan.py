@@ -20,8 +20,8 @@ from plait.cluster.recovery.standby_keeper import Keeper
 from plait.cluster.services import MachineError
 from plait.diagnose.status import overview
 from plait.intent import Intent
+from plait.model.cluster.copy_age import CopyAge
 from plait.model.codec import encode
-from plait.model.copy_age import CopyAge
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
 from plait.store.identity import HeldHost, StoreIdentity

@@ -19,7 +19,7 @@ from plait.cluster.recovery.recovering import Recoverer, fill, unfinished_plan
 from plait.cluster.recovery.recovery_plan import Plan
 from plait.cluster.steps import carry_out
 from plait.intent import Intent, PortSpec
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore

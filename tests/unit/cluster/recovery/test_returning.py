@@ -25,8 +25,8 @@ from plait.cluster.recovery.history import fork_records, forks_after
 from plait.intent import Intent, Taken
 from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.intent.cluster.mesh import join_mesh
-from plait.model.docker import DockerNetwork
-from plait.model.mesh import MeshHost
+from plait.model.engines.docker import DockerNetwork
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Put, StoreUnavailable
 from plait.store.memory import MemoryStore

@@ -11,8 +11,8 @@ from tests.histories.test_stores import rush
 
 from plait.cluster.recovery import standby, standby_keeper
 from plait.cluster.recovery.standby import Copies
+from plait.model.cluster.membership import Recovery
 from plait.model.codec import encode
-from plait.model.membership import Recovery
 from plait.store import keys
 from plait.store.api import Put, StoreError
 from plait.store.identity import StoreIdentity

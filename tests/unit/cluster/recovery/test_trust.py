@@ -5,7 +5,7 @@ import pytest
 from plait.cluster.admission.join_protocol import NotAdmitted
 from plait.cluster.recovery.trust import check_consent, prefer_unconfined
 from plait.cluster.services import MachineError
-from plait.model.membership import Admission, Recovery
+from plait.model.cluster.membership import Admission, Recovery
 
 MANAGER, MEMBER, CONFINED = MEMBERS = [
     Admission(

@@ -7,10 +7,10 @@ from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Cluster, Kernel, Selection, Server
 from plait.docker.adoption.plan import Plan
 from plait.docker.adoption.project_planner import ProjectPlanner
+from plait.net.devices.inventory import Inventory
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall.listing import Table, of_iptables, of_nft
-from plait.net.inventory import Inventory
 
 WEB = bridge("web")
 """Its device is br-web, and its subnet 172.18.0.0/16."""

@@ -25,13 +25,13 @@ from plait.docker.adoption.planner import undoing
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Swap
 from plait.frontends.engines import options
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import encode
-from plait.model.docker import AddressPool
+from plait.model.engines.docker import AddressPool
 from plait.model.entities import Port
-from plait.model.grants import Confinement
+from plait.net.devices.inventory import Inventory
+from plait.net.devices.links import Reached
 from plait.net.firewall.listing import Table
-from plait.net.inventory import Inventory
-from plait.net.links import Reached
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

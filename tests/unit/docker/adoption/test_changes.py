@@ -7,7 +7,7 @@ from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Adoption
 from plait.frontends.engines.options import HOST_BINDING
-from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
+from plait.model.engines.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
 from plait.model.entities import Network, Subnet
 from plait.net.docker.networks import PresentNetwork
 

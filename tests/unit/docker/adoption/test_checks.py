@@ -15,13 +15,13 @@ from plait.docker.adoption.records import HostState
 from plait.frontends.engines.options import HOST_BINDING, LISTEN
 from plait.intent import Intent
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.docker import INTERFACE_NAME, AddressPool, DockerNetwork
+from plait.model.engines.docker import INTERFACE_NAME, AddressPool, DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.grants import Confinement, NetworkGrant
+from plait.net.devices.links import Reached
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
-from plait.net.links import Reached
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

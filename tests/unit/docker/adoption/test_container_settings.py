@@ -8,8 +8,8 @@ from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Kernel, Selection
 from plait.docker.adoption.plan import Risk
 from plait.docker.adoption.planner import undoing
-from plait.model.docker import INTERFACE_NAME
-from plait.net.inventory import Inventory
+from plait.model.engines.docker import INTERFACE_NAME
+from plait.net.devices.inventory import Inventory
 
 DEFAULT = "default via 172.18.0.1 dev eth0"
 USUAL = {

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from plait.docker.adoption.changes import described
 from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import ProjectSource
-from plait.model.docker import NetworkDefinition
+from plait.model.engines.docker import NetworkDefinition
 
 SOURCE = ProjectSource(project="shop", folder="/", files=("/compose.yaml",), unused_overrides=())
 WHOLE = """include: [{path: db/db.yaml}]

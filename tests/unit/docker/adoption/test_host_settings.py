@@ -20,9 +20,9 @@ from tests.unit.docker.adoption.test_planner import bridge
 
 from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Kernel
-from plait.net import inventory
+from plait.net.devices import inventory
+from plait.net.devices.inventory import Inventory
 from plait.net.firewall.listing import of_nft
-from plait.net.inventory import Inventory
 
 FILTER = (
     "FORWARD -j DOCKER-USER",

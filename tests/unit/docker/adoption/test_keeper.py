@@ -10,7 +10,7 @@ from tests.unit.docker.server import Server, on_server
 
 from plait.agent.api.calls import NotNow
 from plait.docker.adoption.records import RESERVATION, Adoption, Swap
-from plait.model.docker import AddressPool, NetworkDefinition
+from plait.model.engines.docker import AddressPool, NetworkDefinition
 
 PREFIX = "172.20.0.0/27"
 BRIDGE = NetworkDefinition(name="shop", pools=(AddressPool(PREFIX, "172.20.0.1"),))

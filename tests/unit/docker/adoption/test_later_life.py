@@ -26,10 +26,10 @@ from plait.docker.compose.client import Compose
 from plait.frontends.engines.labels import parse_port
 from plait.intent import PortSpec, ServiceSpec
 from plait.intent.cluster.docker import write_docker
-from plait.model.applications import ApplicationService
 from plait.model.checks import Invalid
-from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, MovedProject
-from plait.model.policy import Direction
+from plait.model.compose.applications import ApplicationService
+from plait.model.engines.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, MovedProject
+from plait.model.security.policy import Direction
 from plait.net.docker.engine import DockerEngine
 from plait.store import keys
 

@@ -12,10 +12,10 @@ from plait.docker.adoption.records import Member
 from plait.docker.adoption.swap import with_gaps
 from plait.frontends.engines.options import HOST_BINDING
 from plait.model.checks import Invalid
-from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
+from plait.model.engines.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
 from plait.model.entities import Network, Subnet
+from plait.net.devices.links import Reached
 from plait.net.docker.networks import PresentNetwork
-from plait.net.links import Reached
 
 
 def bridge(name, prefix="172.18.0.0/16", project="", **fields):

@@ -7,7 +7,7 @@ from plait.docker.adoption import shown_ports
 from plait.docker.adoption.facts import Cluster, Server
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.model.checks import Invalid
-from plait.model.docker import NetworkDefinition
+from plait.model.engines.docker import NetworkDefinition
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 

@@ -11,9 +11,9 @@ from tests.unit.docker.compose.world import NETWORK
 from plait.docker.adoption.facts import Kernel
 from plait.docker.compose import agentless
 from plait.model.checks import Invalid
-from plait.model.docker import AddressPool
+from plait.model.engines.docker import AddressPool
+from plait.net.devices.inventory import Inventory
 from plait.net.docker.networks import PresentNetwork
-from plait.net.inventory import Inventory
 
 CLOSED = Kernel(Inventory(tables=[iptables("filter", "FORWARD -i br-+ -j DROP")]))
 

@@ -13,11 +13,11 @@ from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, World, config_of
 from plait.docker.compose.client import Volume
 from plait.docker.compose.contents import read_contents
 from plait.docker.compose.request import Choice
-from plait.model.applications import DataCopy
 from plait.model.checks import Invalid
-from plait.model.watched_files import Disk
+from plait.model.compose.applications import DataCopy
+from plait.model.compose.watched_files import Disk
 from plait.net.docker.engine import DockerEngine
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 
 ON_H1 = DataCopy(service="db", host="h1", machine_id="", paths=("/data",))
 MOUNT = {"type": "volume", "source": "data", "target": "/data/"}

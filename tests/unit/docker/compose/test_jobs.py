@@ -24,9 +24,9 @@ from plait.docker.compose import schedules, steps
 from plait.docker.compose.client import Compose
 from plait.docker.compose.override import images_file
 from plait.docker.compose.request import Choice
-from plait.model.applications import Mode
 from plait.model.checks import Invalid
-from plait.model.service_data import ServiceData
+from plait.model.compose.applications import Mode
+from plait.model.compose.service_data import ServiceData
 
 MANUAL, NIGHTLY = {"triggers": {"manual": True}}, {"triggers": {"schedule": [{"cron": "0 3 * * *"}]}}
 DB, NEEDS_DB = mounting("orders:/data"), {"depends_on": {"db": {"condition": "service_started"}}}

@@ -15,10 +15,10 @@ from plait.docker.compose.handover import Handover
 from plait.docker.compose.moving import Mover
 from plait.docker.compose.request import Request
 from plait.intent import Intent
-from plait.model.applications import Machine
 from plait.model.checks import Invalid
-from plait.net.http_server import HttpResponse
-from plait.net.unix_http import serving
+from plait.model.compose.applications import Machine
+from plait.net.http.http_server import HttpResponse
+from plait.net.http.unix_http import serving
 from plait.store.memory import MemoryStore
 
 # Docker's client with its Compose. It reaches the daemon whose bridge has the id BRIDGE, or none.

@@ -8,8 +8,8 @@ import pytest
 from plait.docker.compose.client import Config
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Choice
-from plait.model.applications import Application, DataCopy, Machine
-from plait.model.volume_files import VolumeFacts
+from plait.model.compose.applications import Application, DataCopy, Machine
+from plait.model.compose.volume_files import VolumeFacts
 
 BLANK = Application(id="a", name="shop")
 

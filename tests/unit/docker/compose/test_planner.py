@@ -10,7 +10,7 @@ from plait.docker.compose.client import Network
 from plait.docker.compose.planner import network_needs
 from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
-from plait.model.membership import Admission
+from plait.model.cluster.membership import Admission
 from plait.net.docker.objects import Image
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 
 from .world import BLANK, FILES, NAMED, config_of, hosts
 

@@ -21,8 +21,8 @@ from tests.unit.docker.compose.world import (
 from plait.docker.compose.findings import DataRefusal
 from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
-from plait.model.service_data import ServiceData
-from plait.model.volumes import with_holders
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import with_holders
 
 ADD, REMOVE = {"choice": Choice.ADD}, {"choice": Choice.REMOVE}
 DB, CUT = mounting("orders:/data"), replace(FILES, size_bytes=1000, files=1, digest="cut")

@@ -23,7 +23,7 @@ from tests.unit.docker.compose.world import (
 from plait.docker.compose import steps
 from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
-from plait.model.service_data import ServiceData
+from plait.model.compose.service_data import ServiceData
 
 DB, CONF = mounting("orders:/data"), {"/shop/a.conf": TEXT}
 

@@ -22,11 +22,11 @@ from tests.unit.docker.compose.world import (
 from plait.docker.compose import declarations, grants, steps
 from plait.docker.compose.client import Volume
 from plait.docker.compose.request import Choice
-from plait.model.applications import Machine
 from plait.model.checks import Invalid
-from plait.model.membership import Admission
-from plait.model.service_data import ServiceData
-from plait.model.volumes import separate_copies, taken_over, without_service
+from plait.model.cluster.membership import Admission
+from plait.model.compose.applications import Machine
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import separate_copies, taken_over, without_service
 
 ADD, REMOVE = {"choice": Choice.ADD}, {"choice": Choice.REMOVE}
 DB, POSTGRES = mounting("./data:/data"), {"db": ["/data"]}

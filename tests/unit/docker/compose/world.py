@@ -16,7 +16,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from plait.cli.cluster.docker import move
+from plait.cli.engines.docker import move
 from plait.docker.adoption.facts import Kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
@@ -28,11 +28,11 @@ from plait.docker.compose.findings import DataRefusal
 from plait.docker.compose.folder import FolderState, ProjectFolder, Texts
 from plait.docker.compose.override import Resolver
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Application, DataContents, Machine
-from plait.model.docker import COMPOSE_HASH
-from plait.model.service_data import ServiceData
-from plait.model.volumes import after_inspection, data_among, taken_over, with_holders
-from plait.model.watched_files import Disk, known_on, with_watched
+from plait.model.compose.applications import Application, DataContents, Machine
+from plait.model.compose.service_data import ServiceData
+from plait.model.compose.volumes import after_inspection, data_among, taken_over, with_holders
+from plait.model.compose.watched_files import Disk, known_on, with_watched
+from plait.model.engines.docker import COMPOSE_HASH
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image

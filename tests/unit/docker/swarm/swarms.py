@@ -14,7 +14,7 @@ from plait.docker.driver.plugin import DockerPlugin
 from plait.docker.swarm.setup import PLUGIN
 from plait.frontends.attachments import Attachments
 from plait.net.docker.engine import DockerEngine
-from plait.net.unix_http import HttpError
+from plait.net.http.unix_http import HttpError
 from plait.store.memory import MemoryStore
 
 NETWORK, PREFIX = "n" * 25, "10.0.0.0/24"

@@ -10,8 +10,8 @@ from plait.docker.driver.protocol import SWARM_SPACE
 from plait.docker.swarm.allocator import LISTED_WITHIN_S
 from plait.intent import Intent, PortSpec, Taken
 from plait.model.entities import Port
-from plait.net.host_links import HostLinks
-from plait.net.links import Reached
+from plait.net.devices.host_links import HostLinks
+from plait.net.devices.links import Reached
 
 SMALL = "swarm:10.9.0.0/28"
 

@@ -13,16 +13,16 @@ from plait.agent.driver import Driver
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
-from plait.cli.cluster.agent import load
+from plait.cli.daemons.agent import load
 from plait.cluster.files import Files
 from plait.doctor.member import KEEPERS, StandbyCopies
 from plait.features.alerts.agent import _NOTE, Alerts, parts
 from plait.features.alerts.model import NOTIFIES, JournalRecord, Receivers
 from plait.features.alerts.records import JOURNAL, RECEIVERS
 from plait.lab.waiting import wait_until
+from plait.model.cluster.grants import Confinement
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost
-from plait.model.grants import Confinement
 from plait.model.view.records import Change
 from plait.store.api import Put, Store
 from plait.store.memory import MemoryStore

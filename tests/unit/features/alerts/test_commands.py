@@ -18,9 +18,9 @@ from plait.features.alerts.model import NOTIFIES, Incident, JournalRecord
 from plait.features.alerts.records import JOURNAL, RECEIVERS, outages_key
 from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import text
-from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost, Problem
+from plait.model.health import fault_kinds
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.kinds import BUNDLED, has_trait

@@ -15,9 +15,9 @@ from plait.features.alerts.journal import (
     joined_outages,
 )
 from plait.features.alerts.model import Incident, JournalRecord, Stage
-from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Problem
+from plait.model.health import fault_kinds
 from plait.store.api import MAX_COMMIT_BYTES
 
 T0 = 1e9

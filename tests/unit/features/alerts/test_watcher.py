@@ -15,11 +15,11 @@ from plait.features.alerts.model import Incident, JournalRecord, Receivers, Stag
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.features.alerts.watcher import Watcher, WatchingHost
 from plait.features.alerts.webhook import Request, Undelivered
-from plait.model import fault_kinds
-from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
+from plait.model.cluster.copy_age import CopyAge
 from plait.model.codec import decode, encode
-from plait.model.copy_age import CopyAge
 from plait.model.entities import Health, Host, LiveHost
+from plait.model.health import fault_kinds
+from plait.model.health.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied, StoreError, StoreUntrusted
 from plait.store.identity import HeldHost

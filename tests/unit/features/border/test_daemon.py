@@ -49,6 +49,8 @@ def test_the_fault_quotes_why_a_session_has_ended(entry, says):
 
 def test_a_missing_address_is_no_fault_of_gobgp(tmp_path, monkeypatch):
     monkeypatch.setattr("shutil.which", lambda name: name)
-    monkeypatch.setattr("plait.net.sockets.bound", Mock(side_effect=OSError(errno.EADDRNOTAVAIL, "")))
+    monkeypatch.setattr(
+        "plait.net.transport.sockets.bound", Mock(side_effect=OSError(errno.EADDRNOTAVAIL, ""))
+    )
     with pytest.raises(AddressMissing):
         Daemon(tmp_path / "agent.sock")._start("10.77.0.11", {})

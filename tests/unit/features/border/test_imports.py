@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from plait.features.border import faults
 from plait.features.border import imports as module
 from plait.features.border.imports import Imports, Refusal, Scope, Underlay
-from plait.model.border import ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network
-from plait.model.route_targets import private_target
-from plait.model.routers import Router
+from plait.model.routing.border import ForeignMac
+from plait.model.routing.route_targets import private_target
+from plait.model.routing.routers import Router
 from plait.reach.evpn.routes import FloodRoute, MacRoute, PrefixRoute, Route, Segment
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps

@@ -17,10 +17,10 @@ from plait.features.border.exports import own_routes
 from plait.features.border.model import HOLD_S
 from plait.features.border.moves import BOOT_S, MOVE_S, LastingDuplicates, given_up, returned_macs
 from plait.features.border.reports import full_reports, reports
-from plait.model.border import BorderReport, ForeignMac, ForeignVtep
 from plait.model.codec import decode
 from plait.model.entities import AddressPair, Network, Port
-from plait.model.route_targets import ANNOUNCES_ALL, RETURNED, private_target
+from plait.model.routing.border import BorderReport, ForeignMac, ForeignVtep
+from plait.model.routing.route_targets import ANNOUNCES_ALL, RETURNED, private_target
 from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
 from plait.reach.evpn.routes import Distinguishers, MacRoute
 from plait.wire.announcement import Announcement, decode_announcement

@@ -16,7 +16,7 @@ from plait.features.border.daemon import AddressMissing
 from plait.features.border.imports import Imports, Scope, Underlay
 from plait.features.border.model import BgpNeighbour
 from plait.features.border.options import BorderOptions
-from plait.model.mesh import Encryption
+from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import Change
 from plait.reach.evpn.codec import EVPN
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb

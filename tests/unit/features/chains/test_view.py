@@ -11,7 +11,7 @@ from plait.features.chains.records import chain_prefix
 from plait.intent import Intent, PortSpec
 from plait.model.codec import encode
 from plait.model.entities import Host as KnownHost
-from plait.model.policy import Group
+from plait.model.security.policy import Group
 from plait.store import keys
 from plait.store.api import Put
 

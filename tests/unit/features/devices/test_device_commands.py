@@ -13,11 +13,11 @@ from plait.api.access.audit import Edit
 from plait.features.devices.fields import expiry
 from plait.features.devices.model import Device, split_endpoint, with_port
 from plait.features.devices.operations import API, _text
-from plait.model.addresses import HOST_MACS
 from plait.model.checks import Invalid
+from plait.model.cluster.pool import Controller
 from plait.model.codec import encode
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
-from plait.model.pool import Controller
+from plait.model.networks.addresses import HOST_MACS
 from plait.operations.results import Remark
 from plait.store import keys
 from plait.store.api import Put

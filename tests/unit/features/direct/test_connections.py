@@ -13,9 +13,9 @@ from plait.features.direct.agent import NumberedConnections
 from plait.features.direct.numbering import Accept, Message, Offer, decode_message, encode_message
 from plait.flows.address_numbers import packed
 from plait.flows.punt import Punt
-from plait.model.direct import MESSAGE_PORT, DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port
-from plait.model.segments import DirectRange
+from plait.model.networks.segments import DirectRange
+from plait.model.underlay.direct import MESSAGE_PORT, DirectConnection
 from plait.model.view.records import Attachment, Change, DirectHere, Uplinks
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 

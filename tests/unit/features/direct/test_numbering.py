@@ -18,7 +18,7 @@ from plait.features.direct.numbering import (
     SendMessage,
     StoreConnection,
 )
-from plait.model.direct import ConnectionEnds, DirectConnection
+from plait.model.underlay.direct import ConnectionEnds, DirectConnection
 
 OTHER = {"h1": "h2", "h2": "h1"}
 

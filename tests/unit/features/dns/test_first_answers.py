@@ -18,7 +18,7 @@ from plait.features.dns.resolver.held_queries import EARLY_PATIENCE_S
 from plait.features.dns.resolver.resolver import BURST, Resolver, Settings
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.resolver.upstream import Open, Reply
-from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
 
 FRONT = JoinedNetwork("d1", "shop_front", "web", links=(("linked", "web-1"),))
 BACK, BRIDGE = JoinedNetwork("d2", "shop_back", "db"), JoinedNetwork("d3", "proxy")

@@ -15,7 +15,7 @@ from plait.features.dns.resolver.entries import (
     NamedService,
     Restriction,
 )
-from plait.model.container_dns import ContainerDns, JoinedNetwork
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork
 from plait.model.entities import (
     AddressPair,
     Endpoint,
@@ -26,7 +26,7 @@ from plait.model.entities import (
     Port,
     Subnet,
 )
-from plait.model.policy import Action, Direction, Group, Protocol, Rule
+from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Claim

@@ -17,7 +17,7 @@ from plait.features.dns.resolver.entries import EntryChange, EntryKey
 from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.flows.pipeline import Table
 from plait.model.entities import FixedAddress, Network, Port, Subnet
-from plait.model.routers import Router, StaticRoute
+from plait.model.routing.routers import Router, StaticRoute
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, HostServices
 from plait.wire.dhcp import Option

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, pid_file_of
-from plait.net.process_id import ProcessId
+from plait.net.processes.process_id import ProcessId
 
 LATE = """
 import os, pathlib, signal, socket, sys, time

@@ -27,7 +27,7 @@ from plait.features.dns.resolver.resolver import Settings
 from plait.features.dns.supervisor import ResolverSupervisor
 from plait.model.entities import Endpoint, Network
 from plait.model.view.records import Change
-from plait.net.unix_socket import bound_at
+from plait.net.transport.unix_socket import bound_at
 
 NO_NAMESPACE = "plait-of-nobody"
 SETTINGS = Settings(servers=("192.0.2.53",))

@@ -16,8 +16,8 @@ from plait.intent import Intent
 from plait.intent.closing import closed_group
 from plait.model.codec import decode, encode
 from plait.model.entities import SAFE_DEFAULTS, FixedAddress, LiveHost, Port
-from plait.model.policy import Group
-from plait.model.verdict import name_refused_by
+from plait.model.security.policy import Group
+from plait.model.security.verdict import name_refused_by
 from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Put

@@ -21,10 +21,10 @@ from plait.features.dns.resolver.outside_answers import OpenAddresses
 from plait.features.domains import agent, own_addresses
 from plait.features.domains.view import DomainAddress
 from plait.features.wiring import core_parts
-from plait.model.domains import with_public_addresses
 from plait.model.entities import DhcpOption, FixedAddress, LiveHost, Network, Port, Problem, Subnet
-from plait.model.mesh import MeshHost
-from plait.model.policy import Direction, Group, Rule
+from plait.model.security.domains import with_public_addresses
+from plait.model.security.policy import Direction, Group, Rule
+from plait.model.underlay.mesh import MeshHost
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change
 from plait.store.memory import MemoryStore

@@ -10,7 +10,7 @@ from tests.unit.features.encryption.test_peers import host, key
 
 from plait.features.encryption import handover
 from plait.features.encryption.handover import HandoverReply, HandoverState, PairEnd, Phase
-from plait.model.mesh import MeshHost
+from plait.model.underlay.mesh import MeshHost
 
 
 @dataclass

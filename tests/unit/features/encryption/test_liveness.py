@@ -1,7 +1,7 @@
 """Peers that don't answer are noticed by their counters, and tried by another way."""
 
 from plait.features.encryption.peers import PATIENCE_S, RELAY_PATIENCE_S, PeerLiveness
-from plait.net.wireguard import PeerState
+from plait.net.devices.wireguard import PeerState
 
 
 def peer(received: int, sent: int, *, shook_hands_at: int = 0) -> dict[str, PeerState]:

@@ -12,10 +12,10 @@ from plait.features.encryption.kernel.mesh_path import MeshPath
 from plait.features.encryption.mesh import Mesh
 from plait.features.encryption.questions import Questions
 from plait.features.encryption.rotation import Detours
-from plait.model.grants import Confinement
+from plait.model.cluster.grants import Confinement
 from plait.model.view.records import Change
 from plait.model.view.view import View
-from plait.net import wireguard
+from plait.net.devices import wireguard
 
 PATH = MeshPath("abcd", "10.9.0.1", IPv4Network("10.9.0.0/24"), is_userspace=False)
 ENTRY = MeshEntry("wg-abcd", PATH.address, PATH.network)

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from plait.features.encryption.paths import endpoints, guides
 from plait.features.encryption.peers import PeerDelta, difference, others, peers
-from plait.model.mesh import MeshHost
-from plait.net.wireguard import Peer
+from plait.model.underlay.mesh import MeshHost
+from plait.net.devices.wireguard import Peer
 
 
 def host(number: int, **fields: str) -> MeshHost:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.net.wireguard import mtu_bytes_within
+from plait.net.devices.wireguard import mtu_bytes_within
 
 
 @pytest.mark.parametrize(

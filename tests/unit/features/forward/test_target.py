@@ -9,7 +9,7 @@ from plait.intent.errors import IntentError
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost, PortState, PortStatus
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, ServicePort
 from plait.store import keys
 from plait.store.api import Put

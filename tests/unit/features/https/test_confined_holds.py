@@ -7,7 +7,7 @@ from plait.cluster.confinement import upkeep
 from plait.features.https.model import PLAIN
 from plait.intent import PortSpec, Taken
 from plait.intent.label_objects import end_unused
-from plait.model.label_needs import LabelNeed
+from plait.model.engines.label_needs import LabelNeed
 from plait.store import keys
 
 pytestmark = pytest.mark.ci

@@ -28,8 +28,8 @@ from plait.intent.cluster.host_states import HostState
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.engines.label_needs import LabelNeed, LabelReport
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.label_needs import LabelNeed, LabelReport
 from plait.model.services import Service
 from plait.store.api import Put
 from plait.store.memory import MemoryStore

@@ -5,7 +5,7 @@ import pytest
 from plait.features.logs.target import Selection
 from plait.intent.cluster.containers import Scope
 from plait.intent.errors import IntentError
-from plait.model.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord
 
 
 def record(id, name, host="h1", project="default", **fields):

@@ -7,7 +7,7 @@ from tests.unit.cli.made_once import made_once
 
 from plait.features.mirrors.model import MAX_NETWORKS, MAX_SOURCES
 from plait.model.checks import Invalid
-from plait.model.collectors import collector, collector_of
+from plait.model.underlay.collectors import collector, collector_of
 from plait.store import keys
 
 

@@ -8,7 +8,7 @@ from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.packets import EndpointIndex, TappedPacket
 from plait.features.observe.watch import HostObservation
 from plait.model.entities import FixedAddress, Network, Port
-from plait.model.observation import Cause, Filter, Observation, Reason, Selector, Stage, Verdict
+from plait.model.health.observation import Cause, Filter, Observation, Reason, Selector, Stage, Verdict
 from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.conversation import Conversation

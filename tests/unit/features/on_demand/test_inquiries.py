@@ -32,7 +32,7 @@ from plait.intent.errors import IntentError
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import ASKS, Endpoint, Host, LiveHost, Network, Port, ReachMode, TransportChoice
-from plait.model.lookups import LookupKind, OnDemandNetwork, Question
+from plait.model.networks.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Key, LearnedAddresses, Subscription
 from plait.model.view.view import View

@@ -11,11 +11,11 @@ from plait.features.port_limits.meters import SHOWN_S
 from plait.features.port_limits.source_ports import SourcePorts, nearly_full
 from plait.flows.punt import METER_OF, Punt, rate_of
 from plait.flows.zones import FIRST_SHARED_ZONE, nat_zone
-from plait.model.external import Publication
-from plait.model.host_uplink import PROXY
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.routing.host_uplink import PROXY
+from plait.model.security.policy import Protocol
 from plait.model.view.records import Change
-from plait.net.conntrack import NatPath, SourceNat
+from plait.net.netfilter.conntrack import NatPath, SourceNat
 
 
 def warnings(host: Host) -> list[str]:

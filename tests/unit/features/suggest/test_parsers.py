@@ -17,7 +17,7 @@ from plait.manifest.applying import Applier, validate
 from plait.manifest.kinds.expectations import ExpectedEnd, parse_end
 from plait.manifest.text.reading import read
 from plait.model.checks import Invalid
-from plait.model.policy import Protocol
+from plait.model.security.policy import Protocol
 
 VALUES = (
     *(None, True, -1, 0, 6, 65535, 65536, 1e11, 2**63, [], {}, ["2001:db8::1"], [0, 0], [1, 65535]),

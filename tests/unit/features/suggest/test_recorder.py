@@ -12,8 +12,8 @@ from plait.features.suggest import recorder
 from plait.features.suggest.recording import Recording, merged
 from plait.intent import Intent, PortSpec
 from plait.model.codec import decode, encode
-from plait.model.observation import Cause, End, Filter, Observation, Reason, Report, Sample, Verdict
-from plait.model.policy import Direction
+from plait.model.health.observation import Cause, End, Filter, Observation, Reason, Report, Sample, Verdict
+from plait.model.security.policy import Direction
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreUnavailable
 

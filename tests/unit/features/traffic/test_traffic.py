@@ -17,10 +17,10 @@ from plait.features.observe.inquiry import NameCache
 from plait.features.traffic.annotator import Annotator
 from plait.intent import Intent, PortSpec
 from plait.model.codec import encode
+from plait.runtime.tasks import closed_after
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.open import open_store
-from plait.tasks import closed_after
 
 WORLD = """
 network create net --subnet 10.0.0.0/24

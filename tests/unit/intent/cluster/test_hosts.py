@@ -2,7 +2,7 @@ from plait.intent import Intent, InUse, NotFound, PortSpec, Taken
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, FixedAddress, Health, LiveHost, Port, PortState, PortStatus
-from plait.model.external import HostSnatAddresses
+from plait.model.routing.external import HostSnatAddresses
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Delete, Put

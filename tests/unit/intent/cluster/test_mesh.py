@@ -11,7 +11,7 @@ from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import Full
 from plait.model.codec import encode
 from plait.model.entities import Health
-from plait.model.mesh import MeshHost
+from plait.model.underlay.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore

@@ -8,7 +8,7 @@ from plait.intent.external.snat_addresses import claim_exit
 from plait.intent.ports.address_pairs import parse_pair
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, PortState, PortStatus
-from plait.model.policy import AddressEntry, Direction
+from plait.model.security.policy import AddressEntry, Direction
 from plait.store import keys
 from plait.store.api import Item, Revision
 from plait.store.memory import MemoryStore

@@ -9,7 +9,7 @@ from plait.intent import Full, Intent, PortSpec, audit
 from plait.intent.errors import Taken
 from plait.intent.external.snat_addresses import claim_exit, exits_of_host, give_back_exit
 from plait.model.entities import Network
-from plait.model.external import HostSnatAddresses
+from plait.model.routing.external import HostSnatAddresses
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore

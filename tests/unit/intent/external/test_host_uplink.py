@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken, egress
 from plait.intent.external.publishing import PortNumber, merged
 from plait.model.checks import Invalid
-from plait.model.external import FIRST_SHARED_PORT, LAST_SHARED_PORT, V6Egress, snat_ports
-from plait.model.host_uplink import covers, listen_addresses
+from plait.model.routing.external import FIRST_SHARED_PORT, LAST_SHARED_PORT, V6Egress, snat_ports
+from plait.model.routing.host_uplink import covers, listen_addresses
 from plait.store import keys
 
 

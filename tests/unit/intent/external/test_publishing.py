@@ -8,8 +8,8 @@ from plait.intent.external.publishing import PortNumber, parse_number, parse_num
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.external import Publication
-from plait.model.policy import Protocol
+from plait.model.routing.external import Publication
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
 from plait.store.memory import MemoryStore

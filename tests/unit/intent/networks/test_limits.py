@@ -7,7 +7,7 @@ from plait.intent.networks.qos import QosChange, QosTarget
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.qos import MAX_KBIT_S, Qos
+from plait.model.networks.qos import MAX_KBIT_S, Qos
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

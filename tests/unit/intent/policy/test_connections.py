@@ -5,7 +5,7 @@ import pytest
 from plait.intent import Intent, InUse, NotFound, PortSpec, audit
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.model.checks import Invalid
-from plait.model.policy import MAX_PRIORITY, Action, Direction
+from plait.model.security.policy import MAX_PRIORITY, Action, Direction
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

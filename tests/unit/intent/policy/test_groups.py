@@ -6,7 +6,7 @@ from plait.intent.ports.port_spec import MAX_POLICY_GROUPS
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.security.policy import Action, Direction, Protocol
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

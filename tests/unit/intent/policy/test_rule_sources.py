@@ -3,7 +3,7 @@
 from plait.intent.policy.rules import record_sources
 from plait.manifest.plan.rule_sources import MAX_PATHS
 from plait.model.codec import encode
-from plait.model.policy import Direction, Rule
+from plait.model.security.policy import Direction, Rule
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Put
 from plait.store.memory import MemoryStore

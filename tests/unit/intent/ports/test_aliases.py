@@ -16,9 +16,9 @@ from plait.intent.lookup.network_view import load
 from plait.intent.ports.dns_names import check_service
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.codec import decode, encode
-from plait.model.dns_names import names_of_port
 from plait.model.entities import Port
-from plait.model.policy import Protocol
+from plait.model.networks.dns_names import names_of_port
+from plait.model.security.policy import Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
 from plait.store.api import Conflict

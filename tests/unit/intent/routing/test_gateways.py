@@ -11,7 +11,7 @@ from plait.intent.external.snat_addresses import claim_exit
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Ipv6Mode, Network
-from plait.model.external import V6Egress
+from plait.model.routing.external import V6Egress
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

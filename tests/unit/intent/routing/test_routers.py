@@ -9,7 +9,7 @@ from plait.intent.lookup.router_checks import read_router
 from plait.intent.routing.peerings import PeeringState
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.routers import RouterInterface, StaticRoute
+from plait.model.routing.routers import RouterInterface, StaticRoute
 from plait.store import keys
 from plait.store.memory import MemoryStore
 

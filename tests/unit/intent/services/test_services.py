@@ -10,11 +10,11 @@ from plait.intent import Intent, PortSpec, audit
 from plait.intent.errors import Full, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
-from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import AddressPair, Ipv6Mode
-from plait.model.policy import Protocol
+from plait.model.networks import addresses
+from plait.model.security.policy import Protocol
 from plait.model.services import Affinity, BackendHealth, Check, HealthCheck, ServicePort
 from plait.store import keys
 from plait.store.api import Put

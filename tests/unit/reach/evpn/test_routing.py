@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.model.routers import MAX_NEXT_HOPS
+from plait.model.routing.routers import MAX_NEXT_HOPS
 from plait.model.view.records import RemotePrefix, RemoteRouter
 from plait.reach.evpn.own_routes import OwnRoutes
 from plait.reach.evpn.routes import Learner, PrefixRoute, RoutedSubnet, Segment

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from plait.net.openflow import OpenFlowConnection
+from plait.net.ovs.openflow import OpenFlowConnection
 from plait.wire.openflow.actions import (
     dec_ttl,
     group,

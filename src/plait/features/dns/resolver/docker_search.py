@@ -10,7 +10,7 @@ Source: moby 20.10 to 29, libnetwork/sandbox.go (`ResolveName`, `ResolveIP`).
 from collections.abc import Callable, Iterator, Sequence
 
 from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
-from plait.model.container_dns import JoinedNetwork
+from plait.model.engines.container_dns import JoinedNetwork
 from plait.wire.dns import Labels, labels_of
 
 

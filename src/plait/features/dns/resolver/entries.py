@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
-from plait.model.domains import covering
+from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import OtherNames
+from plait.model.security.domains import covering
 from plait.wire.dns import Labels, labels_of, text_of
 
 

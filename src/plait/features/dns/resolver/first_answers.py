@@ -19,7 +19,7 @@ from plait.features.dns.resolver.answering import Forward, read_query
 from plait.features.dns.resolver.held_queries import LATER, EarlyQueries, HeldQuery, Later
 from plait.features.dns.resolver.name_index import FoundName
 from plait.features.dns.resolver.sandboxes import Origin, SandboxScope
-from plait.model.container_dns import Upstream
+from plait.model.engines.container_dns import Upstream
 from plait.wire.dns import RD, Code, Query, refusal
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.features.dns.resolver.sandboxes import Origin
-from plait.model.lookups import Question
+from plait.model.networks.lookups import Question
 
 FRESH_S = 1.0
 """How long the agent's answer to a question holds."""

@@ -42,8 +42,8 @@ from plait.features.dns.resolver.entries import (
     Sandbox,
 )
 from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
-from plait.model.container_dns import ContainerDns
-from plait.model.lookups import LookupKind, Question
+from plait.model.engines.container_dns import ContainerDns
+from plait.model.networks.lookups import LookupKind, Question
 from plait.wire.dns import MAX_SIZE_BYTES, Labels, Query, labels_of
 
 PLAIN_NAME = re.compile(r"[a-z0-9_.-]{1,253}")

@@ -15,7 +15,7 @@ from plait.features.dns.resolver.answer_addresses import addresses_in
 from plait.features.dns.resolver.entries import Client, Sandbox
 from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameIndex, Scope
 from plait.features.dns.resolver.network_names import NOTHING
-from plait.model.container_dns import Upstream
+from plait.model.engines.container_dns import Upstream
 from plait.model.entities import OtherNames
 from plait.wire.dns import Code, Labels, Query, Type
 

@@ -21,8 +21,9 @@ from pathlib import Path
 
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_path import MeshPath
-from plait.net import links, namespaces, nftables, wireguard
-from plait.net.wireguard import DeviceState
+from plait.net.devices import links, namespaces, wireguard
+from plait.net.devices.wireguard import DeviceState
+from plait.net.netfilter import nftables
 
 _MARK = "@th,80,16"
 """Behind the UDP header, the kind of message and one reserved byte; offset and length in bits."""

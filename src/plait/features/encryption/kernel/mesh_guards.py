@@ -31,13 +31,14 @@ from plait.features.encryption.kernel.mesh_path import (
     blocked_addresses,
     exempt_from_policy,
 )
-from plait.model.border import BGP_PORT
-from plait.model.host_uplink import DEVICE
-from plait.net import links, nftables
-from plait.net.appctl import appctl
-from plait.net.namespaces import NamespaceUnusable, run
-from plait.net.netlink_messages import messages
-from plait.net.stream import Unreachable
+from plait.model.routing.border import BGP_PORT
+from plait.model.routing.host_uplink import DEVICE
+from plait.net.devices import links
+from plait.net.devices.namespaces import NamespaceUnusable, run
+from plait.net.ip.netlink_messages import messages
+from plait.net.netfilter import nftables
+from plait.net.ovs.appctl import appctl
+from plait.net.transport.stream import Unreachable
 
 _RTM_DELROUTE = 25
 _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE)

@@ -23,10 +23,12 @@ from ipaddress import IPv4Network, ip_address, ip_network
 from pathlib import Path
 from typing import TypeVar
 
-from plait.net import links, namespaces, netlink, nftables, offloads, sysctl, wireguard
-from plait.net.links import Reached
-from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
-from plait.net.wireguard import WireguardUnusable
+from plait.net.devices import links, namespaces, offloads, wireguard
+from plait.net.devices.links import Reached
+from plait.net.devices.namespaces import NamespaceUnusable, batch, inside, make, output, run
+from plait.net.devices.wireguard import WireguardUnusable
+from plait.net.ip import netlink, sysctl
+from plait.net.netfilter import nftables
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ A handshake identifies its receiver by a checksum (mac1) that takes the receiver
 learns where the two are, also when a NAT gives one another port, and passes on what stays encrypted.
 Strangers know neither key. All that comes from the two places is passed on, also handshakes for other keys,
 so the hosts keep the relay when their keys change. The process ends after some minutes without packets.
-It keeps both places when it runs its program again (`net/reexec.py`).
+It keeps both places when it runs its program again (`net/processes/reexec.py`).
 
 Routing through a third host's WireGuard device instead would let that host read everything.
 Source: WireGuard (Donenfeld, NDSS 2017), section 5.4.4.
@@ -19,7 +19,7 @@ import signal
 import socket
 import sys
 
-from plait.net import reexec
+from plait.net.processes import reexec
 
 IDLE_S = 300.0
 _LARGEST_BYTES = 65535

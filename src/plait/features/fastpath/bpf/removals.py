@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from struct import Struct
 
-from plait.net.link_notices import keep_only_removals
-from plait.net.netlink_messages import join, messages
+from plait.net.devices.link_notices import keep_only_removals
+from plait.net.ip.netlink_messages import join, messages
 
 _RTNLGRP_TC = 4
 _RTM_DELQDISC, _RTM_DELTFILTER = 37, 45

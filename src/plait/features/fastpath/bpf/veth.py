@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from plait.features.fastpath.bpf.libbpf import Direction, detach
-from plait.net import links
-from plait.net.appctl import control_socket
-from plait.net.isolation import seal
-from plait.net.link_notices import LinkNames
-from plait.net.netlink import device_mtu_bytes
-from plait.net.netlink_messages import Request, request_changes
-from plait.net.offloads import checksum_offload_off, gathering_on, set_gathering_timers
-from plait.net.packet_sizes import set_joined
-from plait.net.packet_sockets import tune
+from plait.net.devices import links
+from plait.net.devices.isolation import seal
+from plait.net.devices.link_notices import LinkNames
+from plait.net.devices.offloads import checksum_offload_off, gathering_on, set_gathering_timers
+from plait.net.devices.packet_sizes import set_joined
+from plait.net.ip.netlink import device_mtu_bytes
+from plait.net.ip.netlink_messages import Request, request_changes
+from plait.net.ovs.appctl import control_socket
+from plait.net.ovs.packet_sockets import tune
 
 KINDS = ("veth", "tun")
 """The kinds of endpoint devices that may get the programs."""

@@ -30,10 +30,10 @@ from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.view.records import Attachment, DirectHere, Tunnels
 from plait.model.view.view import SHARED_ZONE
-from plait.net import links
-from plait.net.appctl import AppctlError, revalidated
-from plait.net.stream import Unreachable
-from plait.net.threads import to_its_end
+from plait.net.devices import links
+from plait.net.ovs.appctl import AppctlError, revalidated
+from plait.net.transport.stream import Unreachable
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.fastpath")
 

@@ -15,7 +15,7 @@ import structlog
 
 from plait.features.fastpath.bpf.entries import Flow, unmapped
 from plait.features.fastpath.bpf.libbpf import Map
-from plait.net.conntrack_entries import Ends, Tracker
+from plait.net.netfilter.conntrack_entries import Ends, Tracker
 
 log = structlog.get_logger("plait.fastpath")
 

@@ -11,7 +11,7 @@ from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Dire
 from plait.features.fastpath.bpf.programs import too_old
 from plait.features.fastpath.bpf.ways import WayMaps
 from plait.features.fastpath.kernel.connections import IDLE_NS, LEASE_MS, Connections
-from plait.net.conntrack_entries import Tracker
+from plait.net.netfilter.conntrack_entries import Tracker
 
 KERNEL_OBJECT = OBJECT.with_name("kernel.bpf.o")
 OLDEST_KERNEL = (6, 1)

@@ -16,8 +16,8 @@ import structlog
 
 from plait.agent.part import MeshEntry
 from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, detach
-from plait.net import links
-from plait.net.threads import to_its_end
+from plait.net.devices import links
+from plait.runtime.threads import to_its_end
 
 log = structlog.get_logger("plait.fastpath")
 

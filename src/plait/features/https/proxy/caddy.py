@@ -24,7 +24,7 @@ from plait.features.https.proxy.caddy_config import (
 )
 from plait.features.https.proxy.certificates import UnusableCertificate, parse
 from plait.features.https.settings import ProxySettings
-from plait.net.unix_http import HttpError, listen, whole
+from plait.net.http.unix_http import HttpError, listen, whole
 
 RATE_LIMITED = "urn:ietf:params:acme:error:rateLimited"
 _ANSWERS_WITHIN_S = 20.0

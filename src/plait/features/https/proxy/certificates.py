@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from plait.cluster.pki import inventory
 from plait.features.https.faults import OWN_UNUSABLE
 from plait.features.https.proxy.caddy_config import OwnCertificate
-from plait.input_file import read_pem
-from plait.model.faults import Fault
+from plait.model.health.faults import Fault
+from plait.runtime.input_file import read_pem
 
 _MAX_BYTES = 1 << 20
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----([^-]*(?:-[^-]+)*)(-----END \1-----)?")

@@ -19,10 +19,10 @@ from plait.features.https.model import BackendProtocol, ProxyReport
 from plait.features.https.proxy.sites import Probe
 from plait.features.https.records import REPORT
 from plait.features.https.syntax import split_name
-from plait.model.faults import Fault
-from plait.net import namespaces
-from plait.net.threads import to_its_end
-from plait.tasks import wait_until
+from plait.model.health.faults import Fault
+from plait.net.devices import namespaces
+from plait.runtime.tasks import wait_until
+from plait.runtime.threads import to_its_end
 
 WORKING_S, DOUBTFUL_S, FAILING_S = 15.0, 1.0, 3.0
 """The pause after a check that has passed, after the first that has failed, and after further ones."""

@@ -16,10 +16,12 @@ from typing import NamedTuple
 from plait.features.https.model import HTTP_PORT, HTTPS_PORT
 from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
 from plait.features.https.proxy.caddy_config import Target
-from plait.model.host_uplink import version_of
-from plait.net import namespaces, nftables, sysctl
+from plait.model.routing.host_uplink import version_of
+from plait.net.devices import namespaces
+from plait.net.devices.links import End
 from plait.net.host_uplink import link
-from plait.net.links import End
+from plait.net.ip import sysctl
+from plait.net.netfilter import nftables
 
 PUBLIC_INTERFACE = "public"
 _IP = {4: "ip", 6: "ip6"}

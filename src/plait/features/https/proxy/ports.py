@@ -32,10 +32,10 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.model import checks
 from plait.model.entities import Network, Port
-from plait.model.policy import Direction, Protocol
-from plait.net import links
+from plait.model.security.policy import Direction, Protocol
+from plait.net.devices import links
 from plait.net.host_uplink.link import versions
-from plait.net.threads import to_its_end
+from plait.runtime.threads import to_its_end
 
 _KEYS = "proxy/"
 _LAST_ADDRESSES = 32

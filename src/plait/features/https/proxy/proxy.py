@@ -37,24 +37,24 @@ from plait.features.https.syntax import DEVICES, split_name
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.intent import IntentError
 from plait.intent.label_objects import reports_among
-from plait.model import fault_kinds
 from plait.model.checks import Invalid
+from plait.model.cluster.grants import Confinement
 from plait.model.entities import Endpoint, Port
-from plait.model.faults import Fault
-from plait.model.grants import Confinement
+from plait.model.health import fault_kinds
+from plait.model.health.faults import Fault
 from plait.model.messages import Message, first_of
 from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.net import namespaces
-from plait.net.links import LinkUnusable
-from plait.net.threads import to_its_end
-from plait.net.unix_http import HttpError
-from plait.retry import Retry
+from plait.net.devices import namespaces
+from plait.net.devices.links import LinkUnusable
+from plait.net.http.unix_http import HttpError
+from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
+from plait.runtime.threads import to_its_end
 from plait.store import keys, screened
 from plait.store.follow import follow
 from plait.store.reads import read_all, readable
-from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.proxy")
 

@@ -15,7 +15,7 @@ from plait.features.https.proxy.ports import interface_in
 from plait.features.https.syntax import DEVICES
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.host_uplink import version_of
+from plait.model.routing.host_uplink import version_of
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.store.reads import Items, readable

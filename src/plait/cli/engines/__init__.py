@@ -1,0 +1,1 @@
+"""Commands for this host's container engines: Docker, podman and CNI."""

@@ -1,0 +1,1 @@
+"""The members of a cluster, their rights, and the pool of controllers."""

@@ -1,0 +1,1 @@
+"""Compose applications, their volumes, and the hosts that have their data."""

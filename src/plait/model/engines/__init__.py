@@ -1,0 +1,1 @@
+"""Containers and their networks, as container engines have them."""

@@ -1,0 +1,1 @@
+"""Faults, and the tests that operators request."""

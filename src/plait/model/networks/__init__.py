@@ -1,0 +1,1 @@
+"""Addresses, names and settings of networks and their ports."""

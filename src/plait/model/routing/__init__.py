@@ -1,0 +1,1 @@
+"""Routers, external networks and uplinks."""

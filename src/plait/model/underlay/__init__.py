@@ -1,0 +1,1 @@
+"""The connections between hosts, which carry the packets of endpoints."""

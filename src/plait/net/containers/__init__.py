@@ -1,0 +1,1 @@
+"""Sockets and files inside a container's namespaces."""

@@ -1,0 +1,1 @@
+"""Netlink, and the host's addresses, routes and DNS servers."""

@@ -1,0 +1,1 @@
+"""Plait's own tables in nftables, and the connection tracker. `net/firewall` has the operator's rules."""

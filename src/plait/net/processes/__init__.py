@@ -1,0 +1,1 @@
+"""Other programs, and processes that outlive the agent."""
