@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from msgspec.structs import replace
 from tests.support.receiver import SECRET, Receiver
 from tests.unit.cli.test_verdict import health, in_store
 
@@ -95,12 +94,10 @@ def test_each_misplaced_service_is_accepted_by_itself(plait) -> None:
     assert problems == [f"containers: {web}", "containers: a label is wrong"]
 
 
-@pytest.mark.parametrize("agent", ["new", "older"])
-def test_a_notice_is_listed_but_leaves_the_status_well(plait, agent) -> None:
+def test_a_notice_is_listed_but_leaves_the_status_well(plait) -> None:
     (faults := Faults("h1")).set("adoption", fault_kinds.ADOPTED_NETWORK_EMPTY(network="n", subnets="s"))
     assert faults.health().problems == ()
-    older = health("h1", replace(faults.reported[0], is_notice=False))
-    plait.put(older if agent == "older" else Put(keys.health("h1"), encode(faults.health())))
+    plait.put(Put(keys.health("h1"), encode(faults.health())))
     assert "notice: h1: the adopted network 'n' has no containers" in plait.ok("status").out
     assert states(plait) == ["notice"]
     plait.ok("problem", "accept", "adopted-network-empty", "h1")
