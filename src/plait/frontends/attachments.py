@@ -34,7 +34,6 @@ from plait.frontends.publishing import network_has_egress, publish
 from plait.intent import Intent, IntentError, NotUp, PortSpec
 from plait.migrations.ports import is_unrecorded_tap
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
 from plait.model.messages import Message
 from plait.model.networks import ipv6_mtu
@@ -47,6 +46,7 @@ from plait.runtime.retry import LAST_RETRY_S
 from plait.runtime.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Store, StoreError
+from plait.store.reads import read_item, read_object
 
 log = structlog.get_logger("plait.attachments")
 
@@ -473,18 +473,13 @@ class Attachments(Part):
         """Return the port that has the device; by default from the replica, if any. Raises StoreError."""
         own, claim = self._site.own, keys.device(self._host, device)
         store = store or (own.records if own.replica.is_active else own.replica)
-        owner = (await store.get([claim])).items.get(claim)
-        if owner is None:
+        if (owner := await read_item(store, claim)) is None:
             return None
-        bound = keys.bound(self._host, owner.value.decode())
-        record = (await store.get([bound])).items.get(bound)
-        return None if record is None else decode(Port, record.value)
+        port, _ = await read_object(store, Port, keys.bound(self._host, owner.value.decode()))
+        return port
 
-    @asynccontextmanager
-    async def _alone(self, device: str) -> AsyncIterator[None]:
-        lock = self._locks.setdefault(device, asyncio.Lock())
-        async with lock:
-            yield
+    def _alone(self, device: str) -> asyncio.Lock:
+        return self._locks.setdefault(device, asyncio.Lock())
 
     # -- leftovers
 

@@ -25,7 +25,6 @@ from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import PortDraft
 from plait.model import spelling
 from plait.model.checks import Invalid
-from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
 from plait.model.networks import addresses
 from plait.model.recent import memo
@@ -241,7 +240,7 @@ class HeldAddresses:
 
     def _subnets(self) -> Iterator[Subnet]:
         """Yield the subnets in which the host holds addresses. A swarm and Neutron assign their own."""
-        dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._host))
+        dockers = self._records.dockers()
         pooled = {pool.subnet for docker in dockers if not docker.is_of_swarm for pool in docker.pools}
         for id in sorted({*self.networks, *(docker.network for docker in dockers)}):
             network = self._records.find(Network, keys.network(id))

@@ -8,7 +8,7 @@ Rule 2: a local commit may change only the host's own objects. Any other raises 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TypeVar, cast
 
 import msgspec
@@ -48,6 +48,21 @@ _LISTED = (keys.BOUND, keys.ADDRESSES, keys.SPARES)
 
 class NeedsStore(StoreUnavailable):
     """A change concerns other hosts, so only the real store can take it."""
+
+
+class Notes(dict[str, T]):
+    """The notes of a topic by their names, as they were read. Only `put` also changes the disk."""
+
+    def __init__(self, save: Callable[[str, object], None]) -> None:
+        self._save = save
+
+    def put(self, name: str, value: T | None) -> None:
+        """None removes the note."""
+        if value is None:
+            self.pop(name, None)
+        else:
+            self[name] = value
+        self._save(name, value)
 
 
 class ReplicaRecords(MemoryStore):
@@ -113,7 +128,7 @@ class ReplicaRecords(MemoryStore):
 
     def is_of_swarm(self, network: str) -> bool:
         """Whether a swarm assigns addresses in a network (an id)."""
-        dockers = self.find_all(DockerNetwork, keys.docker.prefix(self.host))
+        dockers = self.dockers()
         return any(docker.is_of_swarm and docker.network == network for docker in dockers)
 
     def pending_backends(self, ports: Iterable[str]) -> dict[str, Pending]:
@@ -232,9 +247,13 @@ class ReplicaRecords(MemoryStore):
                 entries.append(self._set_pending(key, pending))
         self._update((), entries)
 
-    def notes(self, topic: str, kind: type[T]) -> dict[str, T]:
+    def dockers(self) -> list[DockerNetwork]:
+        """Return this host's networks of Docker and podman."""
+        return self.find_all(DockerNetwork, keys.docker.prefix(self.host))
+
+    def notes(self, topic: str, kind: type[T]) -> Notes[T]:
         """Return the notes of a topic by their names. They are on disk, and never reach the store."""
-        matching = {}
+        matching = Notes[T](partial(self.note, topic))
         for name, value in self._notes[topic].items():
             with suppress(msgspec.DecodeError):
                 matching[name] = formats.decode(kind, value, "a note")

@@ -21,7 +21,6 @@ from plait.docker.adoption.facts import (
     Selection,
     Server,
     ask_agent,
-    host_state,
     read_cluster,
     read_kernel,
     read_server,
@@ -40,7 +39,6 @@ __all__ = [
     "Plan",
     "Selection",
     "Step",
-    "adopted",
     "carry_out",
     "plan_adoption",
     "plan_deletion",
@@ -48,11 +46,6 @@ __all__ = [
     "plan_undo",
     "plan_update",
 ]
-
-
-async def adopted(socket: str) -> dict[str, Adoption]:
-    """Return this host's adopted networks by Docker's names."""
-    return (await host_state(socket)).adoptions
 
 
 async def plan_adoption(

@@ -71,7 +71,7 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
             yield Invalid(problem, "create it without that address")
         if lost or (set(member.addresses).difference(member.fixed) and not keeps_addresses):
             renumbered.append(container.name)
-        forgets_mac = _FORGETS_MAC_FROM <= (server.version, server.minor_version) <= _FORGETS_MAC_TO
+        forgets_mac = _FORGETS_MAC_FROM <= server.version <= _FORGETS_MAC_TO
         if container.has_fixed_mac(name) and forgets_mac:
             yield Message(f"{subject} loses its fixed MAC address", "recreate it afterwards")
         if container.has_process:
@@ -173,7 +173,7 @@ def _bridges_gateways(server: Server, name: str) -> set[str]:
 def _of_endpoint(server: Server, container: Container, network: str) -> Iterator[Finding]:
     subject, settings = f"container {container.name!r}", member_of(container, network).settings
     for option, value in settings.get("DriverOpts", {}).items():
-        if option == INTERFACE_NAME and may_lose_name(value, (server.version, server.minor_version)):
+        if option == INTERFACE_NAME and may_lose_name(value, server.version):
             yield Message(f"{subject} may lose the interface name {value!r}", NAME_REMEDY)
         elif not option.startswith("com.docker.") and option not in labels.GROUPS:
             yield Invalid(f"{subject} has the unknown option {option!r} in network {network!r}", "remove it")

@@ -48,13 +48,12 @@ class Conditions:
     def __init__(
         self, site: Site, engine: DockerEngine, adoptions: Adoptions, inspections: Inspections
     ) -> None:
-        self._records = site.own.records
         self._faults = site.engine.faults
         self._engine = engine
         self._adoptions = adoptions
         self._inspections = inspections
-        self._definitions = Definitions(self._records, adoptions)
-        self._seen = self._records.notes(SEEN_NOTES, _Seen)
+        self._definitions = Definitions(site.own.records, adoptions)
+        self._seen = site.own.records.notes(SEEN_NOTES, _Seen)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -78,12 +77,12 @@ class Conditions:
         return self._definitions.located(network)
 
     async def note_reading(self, read: FilesRead) -> None:
-        self._definitions.put(read.network, read.source)
+        self._definitions.sources.put(read.network, read.source)
         await self.read_files(read.network)
 
     def forget_files(self, network: str) -> None:
         """Note that a new bridge is being adopted, which Compose has made from the present files."""
-        self._definitions.forget(network)
+        self._definitions.sources.put(network, None)
 
     async def _judge(self) -> list[Fault]:
         if not (self._adoptions.by_name or self._seen or self._definitions.sources):
@@ -125,7 +124,8 @@ class Conditions:
         needs = list(shown_ports.unmet(list(filter(None, containers)), adoption.wanted))
         seen = self._seen.get(adoption.name, _Seen())
         if seen.warned is None and all(containers):
-            self._note(adoption.name, seen := replace(seen, warned=tuple(need.container for need in needs)))
+            seen = replace(seen, warned=tuple(need.container for need in needs))
+            self._seen.put(adoption.name, seen)
         for need in needs:
             if need.is_certain:
                 yield fault_kinds.ROUTE_WITHOUT_PORT(container=need.container, remedy=need.remedy)
@@ -147,16 +147,9 @@ class Conditions:
                 lost = ", ".join(map(repr, remembered[container.id]))
                 yield fault_kinds.ALIASES_LOST(container=container.name, aliases=lost, network=network)
         if adoption is not None:
-            self._note(network, replace(seen, aliases=remembered))
+            self._seen.put(network, replace(seen, aliases=remembered))
         else:
-            self._note(network, _Seen(aliases=remembered) if remembered else None)
-
-    def _note(self, network: str, seen: _Seen | None) -> None:
-        self._records.note(SEEN_NOTES, network, seen)
-        if seen is None:
-            self._seen.pop(network, None)
-        else:
-            self._seen[network] = seen
+            self._seen.put(network, _Seen(aliases=remembered) if remembered else None)
 
 
 def _aliases(container: Container, network: str) -> tuple[str, ...]:

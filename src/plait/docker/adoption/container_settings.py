@@ -177,9 +177,8 @@ class _ContainerCheck:
         names = {re.split("[@:]", line.split()[1])[0] for line in inside.links}
         stem = device.rstrip("0123456789")
         is_lowest = all(f"{stem}{number}" in names for number in range(int(device.removeprefix(stem) or 0)))
-        version = self._server.version, self._server.minor_version
-        is_given = device == self._endpoint.interface_name and version >= HONOURS_NAMES
-        keeps_name = is_given or (self._server.version >= _REUSES_NAMES and is_lowest)
+        is_given = device == self._endpoint.interface_name and self._server.version >= HONOURS_NAMES
+        keeps_name = is_given or (self._server.version[0] >= _REUSES_NAMES and is_lowest)
         rules = [rule for listed in inside.routing_rules.values() for rule in listed]
         for table in inside.tables:
             rules += table.declarations
@@ -197,7 +196,7 @@ class _ContainerCheck:
         if self._wanted.driver != DRIVER or self._present.driver == DRIVER:
             return
         rules = [rule for rule in self._inside.rules if not rule.startswith("-A PREROUTING")]
-        is_relayed = any(member.has_net_admin for member in self._sharing)
+        is_relayed = any(member.host_config.has_net_admin for member in self._sharing)
         for rule in filter(_DNAT.search, rules):
             accepting = _DNAT.sub("-j ACCEPT" if rule.startswith("-A ") else "accept", rule)
             if "127.0.0.11:" in rule or not any(outcomes(accepting, _QUERY)):

@@ -9,7 +9,6 @@ Rule 4: so are the settings in files whose note has no verdict (`ProjectSource.i
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -59,7 +58,7 @@ class Definitions:
         self.moved = self._records.notes(MOVED_NOTES, MovedProject)
         self._tools = [tool.state.pid for tool in containers if tool.has_process and tool.has_dockers_socket]
         for name in self.sources.keys() - self._adoptions.by_name.keys():
-            self.forget(name)
+            self.sources.put(name, None)
         for name, adoption in self._adoptions.by_name.items():
             members = (
                 c
@@ -76,15 +75,7 @@ class Definitions:
                     newest = replace(newest, env_files=known.env_files)
                 if known:
                     newest = replace(newest, fingerprint=known.fingerprint, is_in_force=known.is_in_force)
-                self.put(name, newest)
-
-    def forget(self, network: str) -> None:
-        self.sources.pop(network, None)
-        self._records.note(_NOTES, network, None)
-
-    def put(self, network: str, source: ProjectSource) -> None:
-        self.sources[network] = source
-        self._records.note(_NOTES, network, source)
+                self.sources.put(name, newest)
 
     async def read(self) -> bool:
         """Read the files that have changed, and return whether there were any."""
@@ -104,7 +95,7 @@ class Definitions:
                     source, fingerprint=source.fingerprint or fingerprint, unused_overrides=unused
                 )
                 if first != source:
-                    self.put(name, first)
+                    self.sources.put(name, first)
         return self._readings != before
 
     def located(self, network: str) -> LocatedSource | None:
@@ -162,7 +153,7 @@ def _source_of(container: Container) -> ProjectSource | None:
                 folder=origin.folder,
                 files=origin.files or ("-",),
                 env_files=tuple(filter(None, container.labels.get(_ENV_FILES, "").split(","))),
-                created_at=msgspec.convert(container.created, datetime).timestamp(),
+                created_at=container.created_at_s,
                 is_in_force=True,
             )
     return None

@@ -69,7 +69,7 @@ class Selection:
 class Server:
     """This host. `routes`: those of other devices than Docker's bridges and Plait's.
 
-    Of Docker: `version`, its major one; `defaults`, the settings of a new bridge; `ranges`, its
+    Of Docker: `version`, major and minor; `defaults`, the settings of a new bridge; `ranges`, its
     `default-address-pools`; `has_proxy`, its `userland-proxy`; `direct_routing`, the settings that allow it.
     `filtered`, `shared`: see `HostState`.
 
@@ -82,8 +82,7 @@ class Server:
     containers: Sequence[Container] = ()
     adoptions: Mapping[str, Adoption] = field(default_factory=dict)
     routes: Sequence[links.Reached] = ()
-    version: int = 0
-    minor_version: int = 0
+    version: tuple[int, int] = (0, 0)
     defaults: NetworkDefinition = field(default_factory=lambda: NetworkDefinition(name=""))
     ranges: Sequence[str] = ()
     has_proxy: bool = True
@@ -225,8 +224,7 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         images=images,
         in_files={project: moved.labels for project, moved in state.moved.items()},
         routes=[route for route in links.in_any_table() if route.device not in (*bridges, DEVICE)],
-        version=info.major_version,
-        minor_version=info.minor_version,
+        version=info.version,
         defaults=defaults,
         ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),

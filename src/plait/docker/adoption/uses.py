@@ -45,8 +45,7 @@ class FormerGroups:
         """A record that was recovered from the store arrives after its ports."""
         self._records_changed([keys.GROUPS])
         for name in self.by_network.keys() - self._adoptions.by_name.keys():
-            del self.by_network[name]
-            self._records.note(_NOTES, name, None)
+            self.by_network.put(name, None)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         if not self._adoptions.by_name:

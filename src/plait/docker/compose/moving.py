@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from plait.docker.adoption import adopting, updating
-from plait.docker.adoption.facts import Selection, read_kernel
+from plait.docker.adoption.facts import Selection, host_state, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import agentless, planner, reading, schedules, steps, undoing
 from plait.docker.compose.departure import announcement
@@ -116,7 +116,8 @@ class Mover:
         if self.project.agent is None or texts is None:
             return
         with suppress(Invalid):
-            bridges = (known.bridge for known in caller.wait(adopting.adopted(caller.agent_socket)).values())
+            adoptions = caller.wait(host_state(caller.agent_socket)).adoptions
+            bridges = (known.bridge for known in adoptions.values())
             own = [
                 updating.as_read(b, texts) for b in bridges if b.compose_project == self.project.config.name
             ]

@@ -1,9 +1,6 @@
 """The containers whose services have left the files, for example by a rename. Pure."""
 
 from collections.abc import Collection, Iterator
-from datetime import datetime
-
-import msgspec
 
 from plait.docker.compose.facts import Project, running
 from plait.docker.compose.placing import mode_of
@@ -72,7 +69,7 @@ def _has_run_beside(project: Project, service: str, orphan: Container) -> bool:
     """Such a service shares the orphan's volume on purpose. A job may also have prepared it."""
     is_job = mode_of(project.config, service, has_port=True) is Mode.JOB
     for container in project.containers_of([service]):
-        ended_at = msgspec.convert(container.state.finished_at, datetime).timestamp()
+        ended_at = container.state.finished_at_s
         is_other_program = (container.image, container.args) != (orphan.image, orphan.args)
         if container.state.running or not orphan.state.has_started_after(ended_at):
             return True

@@ -5,16 +5,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from plait.docker.compose.client import OVERRIDE, RESET, Config, Network, Service
-from plait.frontends.engines.options import GATEWAY
+from plait.frontends.engines.options import GATEWAY, NETWORK
 from plait.frontends.engines.options import read as read_options
 from plait.manifest.text.yaml_text import to_yaml, yaml_scalar
 from plait.model.checks import Invalid
-from plait.model.engines.docker import plait_name
+from plait.model.engines.docker import DRIVER, plait_name
 from plait.model.networks.host_address import RESOLVERS, any_resolver
 from plait.net.docker.containers import Container
 
-_DRIVER = "plait"
-_NAME_OPTION = "plait.network"
 _BRIDGE_NAME = "com.docker.network.bridge.name"
 """The one option that is dropped. Others may restrict traffic, so Plait's driver accepts or refuses them."""
 _REFUSED_POOL_KEYS = {
@@ -63,7 +61,7 @@ def override_of(config: Config, gateway: str = "") -> OverrideFile:
 def _obstacle(network: Network) -> str:
     if network.external:
         return "it is external: 'plait docker adopt' adopts it"
-    if network.driver not in ("", "bridge", _DRIVER):
+    if network.driver not in ("", "bridge", DRIVER):
         return f"it has the driver {network.driver!r}"
     return f"it has the IPAM driver {network.ipam.driver!r}"
 
@@ -78,7 +76,7 @@ def _refusals(network: Network) -> Iterator[str]:
 
 
 def _network_lines(key: str, network: Network, gateway: str) -> Iterator[str]:
-    options = {_NAME_OPTION: network.driver_opts.get(_NAME_OPTION) or plait_name(network.name)}
+    options = {NETWORK: network.driver_opts.get(NETWORK) or plait_name(network.name)}
     if gateway and network.driver_opts.get(GATEWAY) != "docker":
         options[GATEWAY] = gateway
     tag = ""
@@ -88,9 +86,9 @@ def _network_lines(key: str, network: Network, gateway: str) -> Iterator[str]:
         } | options
         tag = f"{OVERRIDE} "
     yield f"  {yaml_scalar(key)}:"
-    yield f"    driver: {_DRIVER}"
+    yield f"    driver: {DRIVER}"
     yield f"    driver_opts: {tag}{to_yaml(options, flow_style=True)}"
-    yield f"    ipam: {{driver: {_DRIVER}}}"
+    yield f"    ipam: {{driver: {DRIVER}}}"
 
 
 def dns_lines(config: Config) -> list[str]:

@@ -103,8 +103,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
             )
         raise Invalid(f"{folder.override} belongs to project {before.project!r}", remedy)
     agent, clients = _connect(caller, compose, config)
-    docker = clients.docker(DockerEngine.info)
-    docker_version = docker.major_version, docker.minor_version
+    docker_version = clients.docker(DockerEngine.info).version
     registered = schedules.registered(clients.compose, config, docker_version)
     containers = clients.docker(DockerEngine.inspect)
     _check_files(folder, config.name, containers)

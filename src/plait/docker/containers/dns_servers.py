@@ -77,7 +77,7 @@ class DnsServers:
             upstream = self._upstream(container, (joined.network for joined in networks))
             namespace = container.network_settings.sandbox_key
             is_inside = any(joined.network for joined in networks) and await self._forwards_inside()
-            has_net_admin = container.has_net_admin or id in self._administered
+            has_net_admin = container.host_config.has_net_admin or id in self._administered
             record = ContainerDns(
                 id,
                 namespace,
@@ -101,7 +101,7 @@ class DnsServers:
     async def _forwards_inside(self) -> bool:
         if self._version is None and self._site.has_agent:
             self._daemon = dockerd.of_host()
-            self._version = 0 if self._daemon is None else (await self._engine.info()).major_version
+            self._version = 0 if self._daemon is None else (await self._engine.info()).version[0]
         if self._daemon is None or docker_dns.upstream_of(self._daemon) is not Upstream.HOST:
             return False
         of_host, _ = host_dns.of_host(self._daemon.path_of("/"))

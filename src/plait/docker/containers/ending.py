@@ -162,8 +162,7 @@ class EndedApplications:
 
     async def _remove_jobs(self, project: str) -> None:
         """Raises NotNow."""
-        docker = await self._engine.info()
-        if (docker.major_version, docker.minor_version) >= HAS_JOBS:
+        if (await self._engine.info()).version >= HAS_JOBS:
             from plait.docker.containers.schedules import remove_jobs  # Not every agent has loaded gRPC.
 
             await remove_jobs(self._site.config.docker_engine, project)

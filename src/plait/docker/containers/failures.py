@@ -15,7 +15,6 @@ Rule 8: no fault quotes Docker's error, because that may have a password, such a
 """
 
 from collections.abc import Sequence
-from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
@@ -82,7 +81,7 @@ class Observed(NamedTuple):
     @property
     def stable_at(self) -> float:
         """The time at which its present run ends a crash loop."""
-        return _seconds(self.container.state.started_at) + min(STREAK_S, max(STABLE_S, 2 * self.ran_s))
+        return self.container.state.started_at_s + min(STREAK_S, max(STABLE_S, 2 * self.ran_s))
 
     @property
     def start_due_at(self) -> float:
@@ -90,7 +89,7 @@ class Observed(NamedTuple):
         state = self.container.state
         if state.status != "created" or state.error:
             return 0
-        return _seconds(self.container.created) + DEPLOY_S
+        return self.container.created_at_s + DEPLOY_S
 
     @property
     def was_stopped(self) -> bool:
@@ -113,17 +112,13 @@ def observed(before: Observed | None, container: Container) -> Observed:
     restarts = container.restart_count - before.container.restart_count
     if not restarts:
         return before._replace(container=container)
-    ran_s = _seconds(container.state.finished_at) - _seconds(before.container.state.started_at)
+    ran_s = container.state.finished_at_s - before.container.state.started_at_s
     earlier = before.streak if ran_s < STREAK_S else 0
     if restarts > 1 or before.container.state.status == "restarting":
         ran_s = 0  # Inspections have missed a run, so that time includes Docker's pauses.
     if before.has_succeeded and ran_s >= WORK_S:
         return Observed(container, 0)
     return Observed(container, earlier + restarts, ran_s)
-
-
-def _seconds(moment: str) -> float:
-    return msgspec.convert(moment, datetime).timestamp()
 
 
 def state_of(replicas: Sequence[Observed], now: float) -> RunState:
@@ -218,6 +213,6 @@ def _is_out_of_memory(container: Container) -> bool:
 
 def _has_successor(failed: Container, replicas: Sequence[Observed]) -> bool:
     """Whether its service has got a new container since its end. An older one is only another replica."""
-    ended_at = _seconds(failed.state.finished_at)
+    ended_at = failed.state.finished_at_s
     others = (replica.container for replica in replicas if replica.container.id != failed.id)
-    return failed.has_run and any(_seconds(other.created) > ended_at for other in others)
+    return failed.has_run and any(other.created_at_s > ended_at for other in others)

@@ -33,7 +33,7 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import problem_of
 from plait.frontends.engines.labels import is_ours
 from plait.intent import IntentError, NotFound
-from plait.model.engines.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork
+from plait.model.engines.docker import BRIDGE, MACHINE_NETWORK
 from plait.model.entities import FixedAddress, Port
 from plait.model.health import fault_kinds
 from plait.model.health.faults import Fault
@@ -43,7 +43,6 @@ from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.objects import DockerEvent
 from plait.runtime.retry import Retry
-from plait.store import keys
 from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
@@ -438,12 +437,7 @@ class ContainerFollower:
             or not (owner := await self._parts.guests.owner_of(container))
         ):
             return ""
-        records = self._site.own.records
-        for name, joined in sorted(owner.networks.items()):
-            id = self._networks.names.get(name) or joined.network_id or name
-            if docker := records.find(DockerNetwork, keys.docker(records.host, id)):
-                return docker.project
-        return ""
+        return next(self._parts.listing.projects_of(owner), "")
 
     def _failure(self, id: str, reason: str) -> str:
         name = repr(self._inventory.titles[id]) if id in self._inventory.titles else id[:12]
@@ -459,7 +453,7 @@ class ContainerFollower:
         if container is not None and container.state.running:
             self._inventory.running[id] = container
         await self._parts.dns_servers.note(id, container)
-        admin = container if container and container.owner and container.has_net_admin else None
+        admin = container if container and container.owner and container.host_config.has_net_admin else None
         if admin and (administered := await self._parts.guests.owner_of(admin)):
             self._parts.dns_servers.note_admin_of(administered.id)
         for owner in await self._parts.guests.note(id, inspected, self._readiness):

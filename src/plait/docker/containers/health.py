@@ -75,7 +75,7 @@ class ApplicationHealth:
         """Take Docker's end. It stops containers as a user does, but lets nobody inspect them."""
         for id, events in self._events.items():
             if events.runs:
-                self._save(id, replace(events, is_interrupted=True))
+                self._events.put(id, replace(events, is_interrupted=True))
         self._awaited = None
         self._report_services()
 
@@ -111,9 +111,9 @@ class ApplicationHealth:
             self._names[id], self._projects[id] = name, project
             seen = self._seen.setdefault(name, {})
             seen[id] = observed(seen.get(id), container)
-            self._save(id, self._events_after(container))
+            self._events.put(id, self._events_after(container))
         else:
-            self._save(id, None)
+            self._events.put(id, None)
             if name := self._names.pop(id, ""):
                 del self._seen[name][id], self._projects[id]
         if name:
@@ -128,13 +128,6 @@ class ApplicationHealth:
         if container.state.running:
             return replace(events or Events(), runs=True, is_interrupted=False)
         return events and replace(events, runs=False)
-
-    def _save(self, id: str, events: Events | None) -> None:
-        self._records.note(_NOTES, id, events)
-        if events is None:
-            self._events.pop(id, None)
-        else:
-            self._events[id] = events
 
     def _project_of(self, id: str) -> str:
         """Return the project in which a container is watched; "" if it is not."""

@@ -65,7 +65,6 @@ class Images:
     """The images of this host's containers. All coroutines raise as `DockerEngine`."""
 
     def __init__(self, records: ReplicaRecords, engine: DockerEngine) -> None:
-        self._records = records
         self._engine = engine
         self._noted = records.notes(IMAGE_NOTES, dict[str, str])
         self._unused: Recent[str, dict[str, str]] = Recent()
@@ -113,7 +112,7 @@ class Images:
     def _known(self, container: str, image: str) -> ImageFacts | None:
         self._image_of[container] = image
         if (unused := self._unused.pop(image)) is not None:
-            self._note(image, unused)
+            self._noted.put(image, unused)
         stand_in = self._gone.get(container)
         if (noted := self._noted.get(image)) is None:
             return stand_in
@@ -124,15 +123,11 @@ class Images:
 
     def _note_read(self, id: str, name: str, image: ImageFacts) -> None:
         labels = image.labels or {}
-        self._note(id, {**labels, _CONTENT: image.content})
+        self._noted.put(id, {**labels, _CONTENT: image.content})
         if ours := sorted(filter(is_ours, labels)):  # A container may end before any status has shown them.
             log.info("image has labels for Plait", image=name, labels=ascii(ours)[:500])
 
-    def _note(self, id: str, note: dict[str, str]) -> None:
-        self._noted[id] = note
-        self._records.note(IMAGE_NOTES, id, note)
-
     def _drop_unused(self) -> None:
         for id in self._noted.keys() - self._image_of.values():
-            self._unused.put(id, self._noted.pop(id))
-            self._records.note(IMAGE_NOTES, id, None)
+            self._unused.put(id, self._noted[id])
+            self._noted.put(id, None)

@@ -10,7 +10,6 @@ import hashlib
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime
 
 import msgspec
 from msgspec.structs import replace
@@ -92,7 +91,7 @@ class Listing:
 
     def _put(self, id: str) -> None:
         container, record = self._inspected[id]
-        project, *others = dict.fromkeys(self._projects_of(self._owner_of(container))) or [""]
+        project, *others = dict.fromkeys(self.projects_of(self._owner_of(container))) or [""]
         record = replace(record, project=project, is_shared=bool(others))
         self._listed.put(id, record if project or record.application else None)
 
@@ -106,7 +105,7 @@ class Listing:
             container = self._inspected[ref][0] if ref in self._inspected else next(named, container)
         return container
 
-    def _projects_of(self, container: Container) -> Iterator[str]:
+    def projects_of(self, container: Container) -> Iterator[str]:
         for name, joined in sorted(container.networks.items()):
             id = self._networks.names.get(name) or joined.network_id or name
             if docker := self._records.find(DockerNetwork, keys.docker(self._records.host, id)):
@@ -129,9 +128,9 @@ def record_of(container: Container, host: str, now: float) -> ContainerRecord:
         application=abridged(application, MAX_TEXT),
         service=abridged(service if application else labels.get(SWARM_SERVICE, ""), MAX_TEXT),
         is_one_off=bool(application) and container.is_one_off,
-        created_at=_seconds(container.created),
-        started_at=_seconds(state.started_at),
-        finished_at=_seconds(state.finished_at),
+        created_at=max(0, int(container.created_at_s)),
+        started_at=max(0, int(state.started_at_s)),
+        finished_at=max(0, int(state.finished_at_s)),
         paused_at=int(now) if state.status == PAUSED else 0,
         health=health if health in HEALTHS else "",
         exit_code=state.exit_code,
@@ -147,10 +146,6 @@ def record_of(container: Container, host: str, now: float) -> ContainerRecord:
         networks=_bounded(container.networks),
         volumes=_bounded(text for mount in mounts for text in (mount.location, mount.destination)),
     )
-
-
-def _seconds(moment: str) -> int:
-    return max(0, int(msgspec.convert(moment, datetime).timestamp()))
 
 
 def _bounded(texts: Iterable[str]) -> tuple[str, ...]:

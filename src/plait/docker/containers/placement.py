@@ -281,8 +281,7 @@ class PlacementGuard:
             self._read_records()
 
     def _read_records(self) -> None:
-        dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._host))
-        self._projects = {docker.id: docker.project for docker in dockers}
+        self._projects = {docker.id: docker.project for docker in self._records.dockers()}
         projects = {*self._projects.values(), *(moved.placed_in for moved in self._moved.values())} - {""}
         self._site.own.replica.keep("applications", [keys.placement.prefix(name) for name in projects])
         before, self._refusals, self._optional = self._refusals, {}, set()

@@ -78,9 +78,7 @@ class Roster:
         else:
             self._note_name(id, entry.member.name)
         before, after = self._services_of(self.entries.pop(id, None)), self._services_of(entry)
-        if entry is not None:
-            self.entries[id] = entry
-        self._records.note(_CONTAINERS, id, entry)
+        self.entries.put(id, entry)
         self._needs.put(f"Docker's {id}", self._needs_of(entry))
         if id in self._awaited:
             self.expect(self._awaited - {id})

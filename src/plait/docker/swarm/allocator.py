@@ -28,7 +28,6 @@ from plait.frontends.engines.provisioning import beside_swarm, propose_prefix
 from plait.intent import Full, IntentError, NotFound
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import LiveHost
 from plait.model.health import fault_kinds
 from plait.model.networks import addresses
@@ -76,7 +75,7 @@ class SwarmAllocator:
 
     async def pool(self, wanted: PoolRequest) -> GivenPool:
         """Return the requested prefix, or one that no other network has. Raises Invalid, OSError."""
-        taken = {*self._given, *(pool.prefix for docker in self._dockers() for pool in docker.pools)}
+        taken = {*self._given, *(pool.prefix for docker in self._records.dockers() for pool in docker.pools)}
         prefix = (
             str(checks.prefix(wanted.prefix)) if wanted.prefix else await self._free_prefix(wanted, taken)
         )
@@ -91,7 +90,7 @@ class SwarmAllocator:
         """Return a network's options for its nodes. Raises IntentError, Invalid if they would refuse it."""
         given = request.options or {}
         passed = {name: value for name, value in given.items() if name != _ENCRYPTED}
-        if any(docker.id == request.network_id for docker in self._dockers()):
+        if any(docker.id == request.network_id for docker in self._records.dockers()):
             return passed
         if _ENCRYPTED in given and self._site.config.encryption is Encryption.OFF:
             raise Invalid(
@@ -165,8 +164,7 @@ class SwarmAllocator:
             version, taken, self._chance, site.links, site.engine.view, length=wanted.length
         )
         if reason is not None:
-            self._outside[prefix] = reason
-            self._records.note(_OUTSIDE, prefix, reason)
+            self._outside.put(prefix, reason)
         return prefix
 
     async def _prefix_in(self, pools: Sequence[str], length: int, taken: set[str]) -> str | None:
@@ -183,7 +181,7 @@ class SwarmAllocator:
     async def _free_address(self, prefix: str, within: str) -> str:
         subnets = {
             pool.subnet: docker.network
-            for docker in self._dockers()
+            for docker in self._records.dockers()
             for pool in docker.pools
             if pool.prefix == prefix
         }
@@ -210,16 +208,12 @@ class SwarmAllocator:
         turn = max(0, self._last.get(prefix, highest) + 1 - reserve.start)
         return (str(ip_address(number)) for number in chain(reserve[turn:], reserve[:turn], of_plait))
 
-    def _dockers(self) -> list[DockerNetwork]:
-        return self._records.find_all(DockerNetwork, keys.docker.prefix(self._records.host))
-
     def _save(self, prefix: str, given: dict[str, float]) -> None:
         self._given[prefix] = given
         if not given:
             del self._given[prefix]
             self._last.pop(prefix, None)
-            if self._outside.pop(prefix, None):
-                self._records.note(_OUTSIDE, prefix, None)
+            self._outside.put(prefix, None)
         self._records.note(_NOTES, prefix, sorted(given) or None)
 
 

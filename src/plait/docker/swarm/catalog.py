@@ -11,7 +11,6 @@ from contextlib import suppress
 import msgspec
 
 from plait.agent.frontend import Site
-from plait.model.engines.docker import DockerNetwork
 from plait.store import keys
 
 SERVICE_ID = "com.docker.swarm.service.id"
@@ -129,8 +128,7 @@ class Catalogs:
         for catalog in decode_catalogs(item.value for item in items.values()).values():
             if id in catalog.labels:
                 return catalog.labels[id]
-        dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._records.host))
-        if not any(docker.is_of_swarm for docker in dockers):
+        if not any(docker.is_of_swarm for docker in self._records.dockers()):
             return {}  # A swarm that does not use Plait has no catalog.
         return None
 

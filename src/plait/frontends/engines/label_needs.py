@@ -26,7 +26,7 @@ from plait.intent import Intent, Stale, domain_groups
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.label_objects import end_unused
 from plait.model.codec import encode
-from plait.model.engines.docker import DockerNetwork, is_podman_id
+from plait.model.engines.docker import is_podman_id
 from plait.model.engines.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.entities import Network
 from plait.model.security.policy import Group
@@ -90,7 +90,7 @@ class LabelNeeds:
             networks = (
                 self._records.find(Network, keys.network(id)) for id in self._site.own.addresses.networks
             )
-            self._projects.update(thing.project for thing in (*self._dockers(), *networks) if thing)
+            self._projects.update(thing.project for thing in (*self._records.dockers(), *networks) if thing)
             self._queue.add("", self._report)
 
     def put(self, holder: str, needs: Iterable[LabelNeed], *, attached: str = "") -> None:
@@ -137,17 +137,14 @@ class LabelNeeds:
 
     def note_docker(self, *, is_known: bool) -> None:
         """Note whether the holders include all containers of Docker."""
-        if is_known and not self._knows_docker and self._dockers():
+        if is_known and not self._knows_docker and self._records.dockers():
             self._queue.add("", self._report)
         self._knows_docker = is_known
 
     # -- the report
 
-    def _dockers(self) -> list[DockerNetwork]:
-        return self._records.find_all(DockerNetwork, keys.docker.prefix(self._host))
-
     def _is_complete(self) -> bool:
-        return self._knows_docker or all(is_podman_id(docker.id) for docker in self._dockers())
+        return self._knows_docker or all(is_podman_id(docker.id) for docker in self._records.dockers())
 
     def _wanted(self) -> LabelReport | None:
         """Return the report to store. Without one, the host may need anything in its networks' projects."""
@@ -156,7 +153,7 @@ class LabelNeeds:
             if self._stored is None:
                 return None
             needs.update(self._stored.needs)
-        elif not (needs or self._leaving or self._dockers()):
+        elif not (needs or self._leaving or self._records.dockers()):
             return None
         attached: dict[str, set[LabelNeed]] = {}
         for holder, id in self._attached.items():
@@ -235,7 +232,7 @@ class LabelNeeds:
         for key in changed:
             if key.startswith(prefix):
                 if self._stored is None:  # The lack of its report may have kept objects from ending.
-                    self._projects.update(docker.project for docker in self._dockers())
+                    self._projects.update(docker.project for docker in self._records.dockers())
                 self._queue.add("", self._report)
             elif key.endswith("/info") and key not in items and f"stopped {_OF_CNI}" in self._held:
                 self._queue.add(_OF_CNI, self._follow_stopped)

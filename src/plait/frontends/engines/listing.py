@@ -86,8 +86,7 @@ class AttachedListing:
                 self._listed.put(record.id, None)
 
     def _put(self, namespace: str, record: ContainerRecord) -> None:
-        self._by_namespace[namespace] = record
-        self._records.note(_NOTES, namespace, record)
+        self._by_namespace.put(namespace, record)
         self._listed.put(record.id, record)
 
     def _new_record(

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 from plait.agent.frontend import Site
+from plait.agent.replica.records import Notes
 from plait.frontends.engines.containers import Container
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.work_queue import WorkQueue
@@ -35,7 +36,7 @@ class RestrictionNotes:
         self._site, self._queue = site, queue
         records = self._records = site.own.records
         self._given = records.notes(_GIVEN, Restrictions)
-        self._former: dict[str, FormerNames] = records.notes(_RENAMED, FormerNames)
+        self._former: Notes[FormerNames] = records.notes(_RENAMED, FormerNames)
         self._in_podman = records.notes(_OF_PODMAN, str)
         records.watchers.append(self._records_changed)
         site.engine.on_dirty(lambda dirty: queue.add("", self.migrate), "host")
@@ -70,11 +71,8 @@ class RestrictionNotes:
         return self._given.get(port, Restrictions())
 
     def note_given(self, port: str, given: Restrictions) -> None:
-        if given != Restrictions() and self._records.port(port) is not None:
-            self._given[port] = given
-        else:
-            self._given.pop(port, None)
-        self._records.note(_GIVEN, port, self._given.get(port))
+        is_kept = given != Restrictions() and self._records.port(port) is not None
+        self._given.put(port, given if is_kept else None)
 
     def former_names(self, container: str) -> FormerNames:
         return self._former.get(container, ())
@@ -82,11 +80,11 @@ class RestrictionNotes:
     def note_rename(self, container: str, name: str, workload: str | None, groups: Iterable[Group]) -> None:
         """Note that a container (an id) has lost this name. `groups`: those of its projects."""
         before = Subject(workload=workload, name=name, former_names=self.former_names(container))
-        self._note_former(container, after_rename(before, groups))
+        self._former.put(container, after_rename(before, groups) or None)
 
     def forget(self, container: str) -> None:
         """Drop the former names of a container that was removed."""
-        self._note_former(container, ())
+        self._former.put(container, None)
 
     def note_start(self, settings: ContainerSettings, alias: str) -> FormerNames:
         """Return the former names of a container of podman that starts. `alias`: its first."""
@@ -101,8 +99,7 @@ class RestrictionNotes:
             ids = self._records.values(keys.name.prefix(Group.kind)).values()
             groups = (self._records.find(Group, keys.group(group.decode())) for group in ids)
             self.note_rename(id, last, workload, filter(None, groups))
-        self._in_podman[id] = name
-        self._records.note(_OF_PODMAN, id, name)
+        self._in_podman.put(id, name)
         return self.former_names(id)
 
     def note_running(self, container: Container) -> None:
@@ -124,17 +121,9 @@ class RestrictionNotes:
 
         with suppress(OSError, ValueError):  # The next new container repeats this.
             for id in await to_its_end(removed):
-                del self._in_podman[id]
-                self._records.note(_OF_PODMAN, id, None)
+                self._in_podman.put(id, None)
                 self.forget(id)
         return True
-
-    def _note_former(self, container: str, former: FormerNames) -> None:
-        if former:
-            self._former[container] = former
-        else:
-            self._former.pop(container, None)
-        self._records.note(_RENAMED, container, former or None)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         """Forget removed ports. Forget the names that a group has dropped, which may return for another."""
@@ -145,4 +134,5 @@ class RestrictionNotes:
                 case ["group", id, "info"] if self._former and (group := self._records.find(Group, key)):
                     names = names_in(group)
                     for container, former in list(self._former.items()):
-                        self._note_former(container, tuple(n for n in former if n[0] != id or n[1] in names))
+                        kept = tuple(n for n in former if n[0] != id or n[1] in names)
+                        self._former.put(container, kept or None)

@@ -261,10 +261,13 @@ def stored_container(storage: Path, container: str) -> StoredContainer | None:
 
     Raises OSError, CorruptDatabase, DecodeError.
     """
-    for name, read in ((_SQLITE, _in_sqlite), (_BOLT, _in_bolt)):
-        if (path := storage / name).exists() and (stored := read(path, container)) is not None:
-            return msgspec.json.decode(stored, type=StoredContainer)
-    return None
+    stored: str | bytes | None = None
+    if (path := storage / _SQLITE).exists():
+        stored = next(iter(_query(path, "SELECT JSON FROM ContainerConfig WHERE ID = ?", container)), None)
+    if stored is None and (path := storage / _BOLT).exists():
+        with _mapped(path) as data:
+            stored = bolt.read(data, b"ctr", container.encode(), b"config")
+    return None if stored is None else msgspec.json.decode(stored, type=StoredContainer)
 
 
 def is_removed(folders: Sequence[Path], container: str) -> bool:
@@ -291,10 +294,6 @@ def guests_of(folders: Iterable[Path], container: str) -> dict[str, Mapping[str,
     return {config.name: config.labels or {} for config in configs if config.owner == container}
 
 
-def _in_sqlite(path: Path, container: str) -> str | bytes | None:
-    return next(iter(_query(path, "SELECT JSON FROM ContainerConfig WHERE ID = ?", container)), None)
-
-
 def _query(path: Path, statement: str, container: str) -> list[str | bytes]:
     import sqlite3  # Here, because hosts without podman don't need it.
 
@@ -303,11 +302,6 @@ def _query(path: Path, statement: str, container: str) -> list[str | bytes]:
             return [row[0] for row in database.execute(statement, (container,))]
     except sqlite3.Error as error:
         raise OSError(str(error)) from None
-
-
-def _in_bolt(path: Path, container: str) -> str | bytes | None:
-    with _mapped(path) as data:
-        return bolt.read(data, b"ctr", container.encode(), b"config")
 
 
 @contextmanager

@@ -95,7 +95,7 @@ class PodmanNetworks:
 
     def given_in(self, network: str) -> set[str]:
         """Return the arguments of this host's podman networks that stand for a network (an id)."""
-        records = self._own.records.find_all(DockerNetwork, keys.docker.prefix(self._host))
+        records = self._own.records.dockers()
         return {argument for record in records if record.network == network for argument in record.given}
 
     def _key(self, name: str) -> str:

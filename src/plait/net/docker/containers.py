@@ -131,6 +131,10 @@ class ContainerState(EngineObject, frozen=True, kw_only=True):
         """Seconds since 1970."""
         return msgspec.convert(self.started_at, datetime).timestamp()
 
+    @property
+    def finished_at_s(self) -> float:
+        return msgspec.convert(self.finished_at, datetime).timestamp()
+
     def has_started_after(self, time_s: float) -> bool:
         """`time_s`: seconds since 1970."""
         return self.started_at_s > time_s
@@ -323,10 +327,6 @@ class Container(EngineObject, frozen=True, kw_only=True):
     @property
     def has_dockers_socket(self) -> bool:
         return any(mount.source.endswith("docker.sock") for mount in self.mounts or ())
-
-    @property
-    def has_net_admin(self) -> bool:
-        return self.host_config.has_net_admin
 
     @property
     def publishes(self) -> bool:

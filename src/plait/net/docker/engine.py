@@ -99,9 +99,7 @@ class DockerEngine:
         return (await self.info()).swarm if was_member and node.local_node_state == "inactive" else node
 
     async def volume(self, name: str) -> Volume | None:
-        with _ignoring(_NOT_FOUND):
-            return await self._get(f"/volumes/{quote(name, safe='')}", Volume)
-        return None
+        return await self._find(f"/volumes/{quote(name, safe='')}", Volume)
 
     async def root(self) -> str:
         """The folder of Docker's data; "" if it is on another machine."""
@@ -109,15 +107,11 @@ class DockerEngine:
 
     async def image(self, name: str) -> Image | None:
         """None: this host lacks it."""
-        with _ignoring(_NOT_FOUND):
-            return await self._get(f"/images/{quote(name)}/json", Image)
-        return None
+        return await self._find(f"/images/{quote(name)}/json", Image)
 
     async def image_with_manifests(self, name: str) -> Image | None:
         """As `image`. A relay passes this request on for any name, and that one only for an id."""
-        with _ignoring(_NOT_FOUND):
-            return await self._get(f"/images/{quote(name, safe='')}/json?manifests=1", Image)
-        return None
+        return await self._find(f"/images/{quote(name, safe='')}/json?manifests=1", Image)
 
     # -- containers
 
@@ -136,9 +130,7 @@ class DockerEngine:
 
     async def container(self, id: str) -> Container | None:
         """None: it is gone."""
-        with _ignoring(_NOT_FOUND):
-            return await self._get(f"/containers/{quote(id)}/json", Container)
-        return None
+        return await self._find(f"/containers/{quote(id)}/json", Container)
 
     async def inspect(self, ids: Iterable[str] | None = None) -> list[Container]:
         """Return these containers or else all, sorted by name, without those that are being removed."""
@@ -181,9 +173,7 @@ class DockerEngine:
 
     async def network(self, network: str) -> ListedNetwork | None:
         """Return the network with a name or id, if there is one."""
-        with _ignoring(_NOT_FOUND):
-            return await self._get(_path_of(network), ListedNetwork)
-        return None
+        return await self._find(_path_of(network), ListedNetwork)
 
     async def has_member(self, network: str, container: str) -> bool:
         """Whether a network exists, and has an endpoint of the container with this id."""
@@ -276,9 +266,7 @@ class DockerEngine:
     # -- managed plugins
 
     async def plugins(self) -> list[ListedPlugin]:
-        with _ignoring(_NOT_FOUND):
-            return await self._get("/plugins", list[ListedPlugin])
-        return []
+        return await self._find("/plugins", list[ListedPlugin]) or []
 
     async def create_plugin(self, name: str, archive: bytes) -> None:
         """`archive`: a tar with config.json and rootfs."""
@@ -320,6 +308,11 @@ class DockerEngine:
 
     async def _get(self, target: str, kind: type[T]) -> T:
         return msgspec.json.decode(await self._request("GET", target), type=kind)
+
+    async def _find(self, target: str, kind: type[T]) -> T | None:
+        with _ignoring(_NOT_FOUND):
+            return await self._get(target, kind)
+        return None
 
     async def _create(self, request: Mapping[str, object]) -> str:
         return msgspec.json.decode(await self._request("POST", "/networks/create", request), type=_Created).id

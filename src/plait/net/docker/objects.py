@@ -37,15 +37,10 @@ class Installation(EngineObject, frozen=True, kw_only=True):
     swarm: SwarmState = SwarmState()
 
     @property
-    def major_version(self) -> int:
-        """0 for a build without a number."""
-        major = self.server_version.partition(".")[0]
-        return int(major) if major.isdecimal() else 0
-
-    @property
-    def minor_version(self) -> int:
-        minor = self.server_version.partition(".")[2].partition(".")[0]
-        return int(minor) if minor.isdecimal() else 0
+    def version(self) -> tuple[int, int]:
+        """The major and the minor one; 0 for a build without a number."""
+        major, minor, *_ = (int(n) if n.isdecimal() else 0 for n in f"{self.server_version}.".split("."))
+        return major, minor
 
 
 class _ImageConfig(EngineObject, frozen=True, kw_only=True):

@@ -162,7 +162,7 @@ def test_a_rule_for_an_interface_is_an_obstacle_if_a_lower_name_is_free():
         tables=[iptables("filter", "OUTPUT -o eth1 -j DROP")],
     )
     assert "would miss its new interface" in obstacle(
-        checked(server(container(), version=28), inside=namespace)
+        checked(server(container(), version=(28, 0)), inside=namespace)
     )
 
 

@@ -98,7 +98,7 @@ def test_no_loopback_port_opens_while_its_network_is_replaced():
     ],
 )
 def test_a_setting_that_plait_lacks_is_named(network, member, expected, text):
-    here = server(container(**member), networks=[replace(WEB, **network)], version=26)
+    here = server(container(**member), networks=[replace(WEB, **network)], version=(26, 0))
     plan = planned(here, Cluster(groups={("default", "known")}))
     assert verdict(plan) == expected
     assert text in " ".join(map(str, plan.obstacles or plan.warnings))
@@ -229,7 +229,7 @@ async def test_a_confined_host_adopts_only_a_granted_network(host, granted, coun
 @pytest.mark.parametrize(("major", "minor", "warnings"), [(24, 0, 0), (29, 2, 1), (29, 3, 0), (30, 0, 0)])
 def test_a_fixed_mac_gets_a_warning_only_where_docker_drops_it(major, minor, warnings):
     licensed = container(config={"MacAddress": "02:00:00:00:00:01"})
-    here = server(licensed, networks=[WEB], version=major, minor_version=minor)
+    here = server(licensed, networks=[WEB], version=(major, minor))
     assert str(planned(here, Cluster()).warnings).count("fixed MAC") == warnings
 
 

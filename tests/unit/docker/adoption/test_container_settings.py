@@ -31,7 +31,7 @@ def inside(**more) -> Inventory:
 
 
 def plan_for(namespace: Inventory, version=28, **host_config):
-    return checked(server(container(**host_config), SIDECAR, version=version), inside=namespace)
+    return checked(server(container(**host_config), SIDECAR, version=(version, 0)), inside=namespace)
 
 
 @pytest.mark.parametrize(
@@ -130,5 +130,5 @@ def test_an_interface_keeps_its_given_name_and_its_rules_since_docker_29_8(minor
         for kind in ("links", "addresses", "routes")
     }
     namespace = Inventory(**named, tables=[iptables("filter", "OUTPUT -o eth7 -j DROP")])
-    here = server(container(end={"DriverOpts": {INTERFACE_NAME: "eth7"}}), version=29, minor_version=minor)
+    here = server(container(end={"DriverOpts": {INTERFACE_NAME: "eth7"}}), version=(29, minor))
     assert verdict(checked(here, inside=namespace)) == expected
