@@ -62,6 +62,7 @@ class ChainObject(ChainFields, NamedObject):
     kind, section = "chain", "chains"
     entity, collection = Chain, "chains"
     can_be_lifted = True
+    fixed = ("position",)
 
     @property
     def closes(self) -> str:
@@ -70,12 +71,6 @@ class ChainObject(ChainFields, NamedObject):
 
     def claims(self) -> list[tuple[str, str]]:
         return [] if self.position is None else [("", f"position {self.position}")]
-
-    def can_update(self, before: Self) -> bool:
-        return self.position == before.position
-
-    async def update(self, intent: Intent, before: Self) -> None:
-        await intent.chains.set(self.name, **settings_of(self, but=["position"]))
 
 
 KINDS = [Placed(FunctionObject, before="floating address"), Placed(ChainObject, before="floating address")]

@@ -25,6 +25,7 @@ class DeviceObject(DeviceFields, NamedObject):
     kind, section = "device", "devices"
     entity, collection = Device, "devices"
     exposes = True
+    fixed = ("network",)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -68,11 +69,8 @@ class DeviceObject(DeviceFields, NamedObject):
     async def create(self, intent: Intent) -> None:
         await intent.devices.create(self.name, groups=self.groups, **settings_of(self))
 
-    def can_update(self, before: Self) -> bool:
-        return self.network == before.network
-
     async def update(self, intent: Intent, before: Self) -> None:
-        await intent.devices.set(self.name, groups=self.groups, **settings_of(self, but=["network"]))
+        await intent.devices.set(self.name, groups=self.groups, **settings_of(self, but=self.fixed))
 
 
 def _given(groups: Iterable[str]) -> tuple[str, ...]:

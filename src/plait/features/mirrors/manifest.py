@@ -7,9 +7,8 @@ from typing import Self
 from plait.features import Placed
 from plait.features.mirrors.fields import MirrorFields
 from plait.features.mirrors.model import Mirror
-from plait.fields.table import settings_of
 from plait.intent import Intent
-from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex, ObjectKey
+from plait.manifest.kinds.objects import Entities, NamedObject, ObjectKey
 from plait.model.entities import Network, Port
 
 
@@ -20,6 +19,8 @@ class MirrorObject(MirrorFields, NamedObject):
     kind, section = "mirror", "mirrors"
     entity, collection = Mirror, "mirrors"
     exposes = True
+    fixed = ("vni",)
+    unordered = ("ports", "networks")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)
@@ -42,9 +43,6 @@ class MirrorObject(MirrorFields, NamedObject):
             if self.name not in project.names(Mirror).values():
                 yield doubt
 
-    def canonical(self, world: ObjectIndex) -> Self:
-        return replace(self, ports=tuple(sorted(set(self.ports))), networks=tuple(sorted(set(self.networks))))
-
     @property
     def opens(self) -> str | None:
         sources = ", ".join((*self.ports, *self.networks)) or "nothing"
@@ -59,12 +57,6 @@ class MirrorObject(MirrorFields, NamedObject):
             networks=tuple(each for each in self.networks if ObjectKey("network", each) != deleted),
             to=None if ObjectKey("port", self.to or "") == deleted else self.to,
         )
-
-    def can_update(self, before: Self) -> bool:
-        return self.vni == before.vni
-
-    async def update(self, intent: Intent, before: Self) -> None:
-        await intent.mirrors.set(self.name, **settings_of(self, but=["vni"]))
 
 
 KINDS = [Placed(MirrorObject)]

@@ -50,9 +50,13 @@ def ports_text(rule: Rule) -> str | None:
         of_v6 = "" if rule.icmpv6_type is None else f", IPv6 {rule.icmpv6_type}"
         code = "" if rule.icmp_code is None else f" code {rule.icmp_code}"
         return f"type {rule.icmp_type}{of_v6}{code}"
-    if rule.ports is None:
+    return range_text(rule.ports)
+
+
+def range_text(ports: tuple[int, int] | None) -> str | None:
+    if ports is None:
         return None
-    first, last = rule.ports
+    first, last = ports
     return str(first) if first == last else f"{first}-{last}"
 
 

@@ -1,13 +1,13 @@
 """Applications, and the hosts of their services."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Self
 
 from plait.fields import table
 from plait.fields.table import option
 from plait.intent import Intent
-from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
+from plait.manifest.kinds.objects import Entities, NamedObject
 from plait.model.compose.applications import Application, Mode, service_name
 
 
@@ -17,6 +17,7 @@ class ApplicationObject(NamedObject):
 
     kind, section = Application.kind, "applications"
     entity, collection = Application, "applications"
+    unordered = ("default_hosts",)
 
     default_hosts: tuple[str, ...] = option(
         (), "Hosts on which 'plait docker move' places a new service.", table.name
@@ -26,15 +27,13 @@ class ApplicationObject(NamedObject):
     def _records(cls, entities: Entities) -> Iterator[tuple[str, Any]]:
         return (("", one) for one in entities.own(Application) if not one.has_only_volumes)
 
-    def canonical(self, world: ObjectIndex) -> Self:
-        return replace(self, default_hosts=tuple(sorted(set(self.default_hosts))))
-
 
 @dataclass(frozen=True, kw_only=True)
 class PlacementObject(NamedObject):
     """A service of a Compose project, and its hosts."""
 
     kind, section, part_of, shorthand = "placement", "placement", Application.kind, "hosts"
+    unordered = ("hosts",)
 
     hosts: tuple[str, ...] = option((), "The only hosts on which it starts [any].", table.name)
     mode: Mode = option(
@@ -48,9 +47,6 @@ class PlacementObject(NamedObject):
     @classmethod
     def _records(cls, entities: Entities) -> Iterator[tuple[str, Any]]:
         return ((owner.name, service) for owner in entities.own(Application) for service in owner.services)
-
-    def canonical(self, world: ObjectIndex) -> Self:
-        return replace(self, hosts=tuple(sorted(set(self.hosts))))
 
     async def create(self, intent: Intent) -> None:
         await intent.applications.place(self.owner, self.name, self.hosts, mode=self.mode)

@@ -105,6 +105,7 @@ class PortObject(_AllFields, AddressedObject):
     kind, section = "port", "ports"
     entity, collection = Port, "ports"
     is_endpoint = True
+    fixed = ("network",)
 
     @property
     def annexes(self) -> dict[str, AnnexFields]:
@@ -151,9 +152,6 @@ class PortObject(_AllFields, AddressedObject):
             **settings_of(self) | annexes,
         )
         await intent.ports.create(spec)
-
-    def can_update(self, before: Self) -> bool:
-        return self.network == before.network
 
     async def update(self, intent: Intent, before: Self) -> None:
         changes = differing(settings_of(self), settings_of(before))
@@ -266,6 +264,7 @@ class BackendObject(ManifestObject):
 
     kind, section, part_of, shorthand = "backend", "backends", "service", "port"
     entity = Backend
+    fixed = ()
 
     port: str = option(REQUIRED, "Name of the endpoint's port; or an address, or IPV4,IPV6.", _backend_name)
     weight: int = option(1, "Its share of new connections, 1 to 16.")
@@ -293,9 +292,6 @@ class BackendObject(ManifestObject):
         await intent.backends.add(self.owner, self.port, weight=self.weight, ports=self._ports)
         if self.drain:
             await intent.backends.drain(self.owner, self.port)
-
-    def can_update(self, before: Self) -> bool:
-        return True
 
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.backends.set(self.owner, self.port, weight=self.weight, ports=self._ports)

@@ -36,6 +36,7 @@ class FloatingObject(FloatingFields, NamedObject):
     kind, section = "floating address", "floating"
     entity, collection = FloatingAddress, "floating"
     exposes = True
+    fixed = ("network", "address", "mac")
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.address is None else ((self.network, self.address),)
@@ -60,9 +61,6 @@ class FloatingObject(FloatingFields, NamedObject):
         made = await intent.floating.create(name=self.name, version=version, **settings_of(self))
         if self.qos != NO_LIMITS:
             await intent.limits.set(QosTarget.FLOATING, made.id, qos_change(self.qos))
-
-    def can_update(self, before: Self) -> bool:
-        return (self.network, self.address, self.mac) == (before.network, before.address, before.mac)
 
     async def update(self, intent: Intent, before: Self) -> None:
         if (self.port, self.inside) != (before.port, before.inside):

@@ -5,7 +5,7 @@ An object from a file and one from the store are equal if there is nothing to ch
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any, ClassVar, NamedTuple, Self, TypeVar
@@ -13,7 +13,7 @@ from typing import Any, ClassVar, NamedTuple, Self, TypeVar
 from plait.fields.table import Limits, fields_of, settings_of
 from plait.intent import Intent
 from plait.intent.errors import NotFound
-from plait.intent.lookup.names import Named, record_key
+from plait.intent.lookup.names import Named, qualified_name, record_key
 from plait.intent.networks.qos import QosChange
 from plait.model import checks, spelling
 from plait.model.codec import decode
@@ -93,8 +93,7 @@ class Entities:
 
     def name(self, kind: type[Named], id: str) -> str:
         """Return NAME, or PROJECT/NAME for an entity of another project. Raises NotFound."""
-        found = self.get(kind, id)
-        return found.name if found.project == self.project else f"{found.project}/{found.name}"
+        return qualified_name(self.get(kind, id), project=self.project)
 
     def _write(self, writes: Iterable[Write]) -> None:
         for write in writes:
@@ -148,6 +147,10 @@ class ManifestObject:
     """Whether the object is a port or consists of ports, so that its users depend on running endpoints."""
     can_be_lifted: ClassVar[bool] = False
     """Whether a feature's object may be deleted for a moment, so that another one gets its claims."""
+    fixed: ClassVar[tuple[str, ...] | None] = None
+    """The attributes that `update` can't change; None if it can change none."""
+    unordered: ClassVar[tuple[str, ...]] = ()
+    """The attributes whose order and repetitions have no meaning."""
 
     owner: str = ""
     id: str = field(default="", compare=False)
@@ -266,7 +269,8 @@ class ManifestObject:
 
     def canonical(self, world: "ObjectIndex") -> Self:
         """Return the object as `stored` will yield it. `world` still has its predecessor. Raises Invalid."""
-        return self
+        sets: dict[str, Any] = {name: tuple(sorted(set(getattr(self, name)))) for name in self.unordered}
+        return replace(self, **sets) if sets else self
 
     def shortened(self, world: "ObjectIndex") -> Self:
         """Return a stored object without the values that `canonical` would fill in."""
@@ -280,7 +284,8 @@ class ManifestObject:
 
     def can_update(self, before: Self) -> bool:
         """Whether `update` can make this object of `before`; else that is deleted, and this created."""
-        return False
+        fixed = self.fixed
+        return fixed is not None and all(getattr(self, name) == getattr(before, name) for name in fixed)
 
     async def update(self, intent: Intent, before: Self) -> None:
         raise NotImplementedError
@@ -295,6 +300,7 @@ class NamedObject(ManifestObject):
 
     collection: ClassVar[str]
     """The attribute of `Intent` that creates, changes and deletes the objects."""
+    fixed: ClassVar[tuple[str, ...]] = ()
 
     name: str
 
@@ -310,11 +316,8 @@ class NamedObject(ManifestObject):
     async def create(self, intent: Intent) -> None:
         await getattr(intent, self.collection).create(self.name, **settings_of(self))
 
-    def can_update(self, before: Self) -> bool:
-        return True
-
     async def update(self, intent: Intent, before: Self) -> None:
-        await getattr(intent, self.collection).set(self.name, **settings_of(self))
+        await getattr(intent, self.collection).set(self.name, **settings_of(self, but=self.fixed))
 
     async def delete(self, intent: Intent) -> None:
         await getattr(intent, self.collection).delete(self.name)

@@ -14,7 +14,7 @@ from plait.fields.table import REQUIRED, option, settings_of, stated
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, PairPolicy, pair_policy
 from plait.intent.policy.isolation import MEMBERS_RULE, joins_members
-from plait.intent.policy.labels import effect_text
+from plait.intent.policy.labels import effect_text, range_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
 from plait.intent.restrictions import NamedRestrictions
 from plait.manifest.kinds.endpoints import PortObject
@@ -84,6 +84,7 @@ class GroupObject(GroupFields, NamedObject):
 
     kind, section = "group", "groups"
     entity, collection = Group, "groups"
+    unordered = ("containers", "lookups")
 
     is_ingress_interim: bool = field(default=False, compare=False)
 
@@ -115,11 +116,6 @@ class GroupObject(GroupFields, NamedObject):
         """Whether it restricts DNS, apart from its rules. A stored group may not do so yet."""
         return self.egress is Action.DENY if self.restrict_dns is None else self.restrict_dns
 
-    def canonical(self, world: ObjectIndex) -> Self:
-        return replace(
-            self, containers=tuple(sorted(set(self.containers))), lookups=tuple(sorted(set(self.lookups)))
-        )
-
     async def create(self, intent: Intent) -> None:
         await intent.groups.create(
             self.name, isolated=self.isolated, is_ingress_interim=self.is_ingress_interim, **settings_of(self)
@@ -142,10 +138,6 @@ def _family(text: str) -> int:
 def _ports(text: str) -> str:
     spelling.rule_ports(text)
     return text
-
-
-def _range_text(first: int, last: int) -> str:
-    return str(first) if first == last else f"{first}-{last}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -242,7 +234,7 @@ class RuleObject(ManifestObject):
                 sources=each.sources,
                 name=None if each.name == each.id else each.name,
                 protocol=str(each.exact_protocol),
-                port=None if each.ports is None else _range_text(*each.ports),
+                port=range_text(each.ports),
                 icmp_type=None,
             )
             if each.icmp_type is not None:
@@ -274,8 +266,7 @@ class RuleObject(ManifestObject):
         family = self.family or known.family
         if known.family not in (None, family):
             raise Invalid(f"protocol {self.protocol} is of IPv{known.family}", "leave out the family")
-        port = None if packets.ports is None else _range_text(*packets.ports)
-        rule = replace(self, protocol=str(known.protocol), port=port, family=family)
+        rule = replace(self, protocol=str(known.protocol), port=range_text(packets.ports), family=family)
         if self.icmp_type is not None:
             of_prefix = None if self.cidr is None else checks.prefix(self.cidr).version
             rule = rule._of_icmp(spelling.icmp(self.icmp_type, family or of_prefix))

@@ -38,19 +38,22 @@ class NumberedObject(NamedObject):
     """A network or a router."""
 
     if TYPE_CHECKING:
-        # The table of the subclass declares it, in its place among the fields of files.
+        # The table of the subclass declares them, in their places among the fields of files.
         vni: int | None
+        qos: table.Limits
 
     def claims(self) -> Iterable[tuple[str, str]]:
         return () if self.vni is None else (("", str(self.vni)),)
 
-    def _changes(self, before: Self) -> dict[str, Any]:
-        """Return the arguments of `set`. Raises Invalid."""
+    async def update(self, intent: Intent, before: Self) -> None:
         if self.vni != before.vni:
             raise Invalid(
                 f"VNI {before.vni} can't become {self.vni}", f"leave it out, or create another {self.kind}"
             )
-        return differing(self._settings(), before._settings())
+        if changes := differing(self._settings(), before._settings()):
+            await getattr(intent, self.collection).set(self.name, **changes)
+        if self.qos != before.qos:
+            await intent.limits.set(QosTarget(self.kind), self.name, qos_change(self.qos))
 
     def _settings(self) -> dict[str, Any]:
         return settings_of(self)
@@ -93,12 +96,6 @@ class NetworkObject(NetworkFields, NumberedObject):
         )
         await self.update(intent, type(self)(name=self.name, vni=self.vni, segments=self.places))
 
-    async def update(self, intent: Intent, before: Self) -> None:
-        if changes := self._changes(before):
-            await intent.networks.set(self.name, **changes)
-        if self.qos != before.qos:
-            await intent.limits.set(QosTarget.NETWORK, self.name, qos_change(self.qos))
-
     def _settings(self) -> dict[str, Any]:
         return settings_of(self, but=["physical", "vlan"]) | {"segments": self.places}
 
@@ -113,6 +110,7 @@ class SubnetObject(SubnetFields, ManifestObject):
     """A prefix that the addresses of ports come from."""
 
     kind, section, part_of, shorthand = "subnet", "subnets", "network", "prefix"
+    fixed = ()
 
     @property
     def gateway_address(self) -> str | None:
@@ -149,9 +147,6 @@ class SubnetObject(SubnetFields, ManifestObject):
     async def create(self, intent: Intent) -> str:
         return (await intent.subnets.create(self.owner, self.prefix, name=self.name, **self._settings())).id
 
-    def can_update(self, before: Self) -> bool:
-        return True
-
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.subnets.set(before.id, name=self.name or before.id, **self._settings())
 
@@ -187,12 +182,6 @@ class RouterObject(RouterFields, NumberedObject):
     async def create(self, intent: Intent) -> None:
         await intent.routers.create(self.name, vni=self.vni)
         await self.update(intent, type(self)(name=self.name, vni=self.vni))
-
-    async def update(self, intent: Intent, before: Self) -> None:
-        if changes := self._changes(before):
-            await intent.routers.set(self.name, **changes)
-        if self.qos != before.qos:
-            await intent.limits.set(QosTarget.ROUTER, self.name, qos_change(self.qos))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -278,6 +267,7 @@ class GatewayObject(ManifestObject):
 
     kind, section, part_of, shorthand = "gateway", "gateway", "router", "network"
     is_single = True
+    fixed = ("network",)
 
     network: str = option(REQUIRED, table.EXTERNAL, refers_to="network")
     snat: bool = option(True, "Whether IPv4 without a floating IP uses SNAT; if not, gateway hosts route it.")
@@ -328,9 +318,6 @@ class GatewayObject(ManifestObject):
             mac=self.mac,
             may_change=True,
         )
-
-    def can_update(self, before: Self) -> bool:
-        return self.network == before.network
 
     async def update(self, intent: Intent, before: Self) -> None:
         await self.create(intent)
