@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 from msgspec import UNSET
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_deletion
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.names import Named
 from plait.model.entities import ProjectObject
@@ -66,14 +66,26 @@ class NamedObjects(InProject, Generic[Named]):
         changes = given(wanted)
 
         async def make(failed: Failed) -> Plan[Named]:
-            before, revision = await self._resolve(self.kind, ref)
+            before, revision = await self.find(ref)
             after = msgspec.structs.replace(before, **changes)
             conditions: Sequence[Compare] = (await check(after) or ()) if check is not None else ()
             if before.name != after.name:
                 await self._refuse_taken(after.name, failed)
             return plan_change(before, after, revision, *conditions)
 
-        return await carry_out(self.store, make, f"{self.kind.kind} {ref!r}")
+        return await carry_out(self.store, make, f"{names.term(self.kind.kind)} {ref!r}")
+
+    async def _delete(
+        self, ref: str, check: Callable[[Named], Awaitable[Compare | None]] | None = None
+    ) -> Named:
+        """Remove the records of an object. `check`: as in `_update`. Raises NotFound, Stale."""
+
+        async def make(failed: Failed) -> Plan[Named]:
+            thing, revision = await self.find(ref)
+            unused = None if check is None else await check(thing)
+            return plan_deletion(thing, revision, *(() if unused is None else (unused,)))
+
+        return await carry_out(self.store, make, f"{names.term(self.kind.kind)} {ref!r}")
 
     async def list(self) -> list[Named]:
         """Return all of the project, by name."""

@@ -112,15 +112,8 @@ class Functions(NamedObjects[Function]):
 
     async def delete(self, ref: str) -> Function:
         """Remove a function that is in no chain; its ports stay. Raises NotFound, InUse."""
-
-        async def make(failed: Failed) -> Plan[Function]:
-            function, revision = await self._resolve(Function, ref)
-            await _refuse_chained(
-                self.store, function, "remove it with 'plait chain set', or delete the chain"
-            )
-            return plan_deletion(function, revision)
-
-        return await carry_out(self.store, make, f"function {ref!r}")
+        way_out = "remove it with 'plait chain set', or delete the chain"
+        return await self._delete(ref, lambda function: _refuse_chained(self.store, function, way_out))
 
     async def _with_members(self, function: Function, pairs: Pairs) -> tuple[Function, Sequence[Compare]]:
         """Return the function with these members, and the compares that keep its new ports as they are."""

@@ -11,14 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd
 from plait.intent.commit.allocation import VniChoice
-from plait.intent.commit.transactions import (
-    Failed,
-    Plan,
-    carry_out,
-    plan_change,
-    plan_creation,
-    plan_deletion,
-)
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_creation
 from plait.intent.errors import Full
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import uses_of_all
@@ -124,11 +117,7 @@ class Mirrors(NamedObjects[Mirror]):
 
     async def delete(self, ref: str) -> Mirror:
         """Remove a mirror. Raises NotFound."""
-
-        async def make(failed: Failed) -> Plan[Mirror]:
-            return plan_deletion(*await self._resolve(Mirror, ref))
-
-        return await carry_out(self.store, make, f"mirror {ref!r}")
+        return await self._delete(ref)
 
     async def _find(self, ports: Sequence[str], networks: Sequence[str] = ()) -> _Found:
         """Raises NotFound, Invalid."""

@@ -355,8 +355,4 @@ class Applications(NamedObjects[Application]):
 
     async def delete(self, ref: str) -> Application:
         """Remove an application; its containers run on. Raises NotFound."""
-
-        async def make(failed: Failed) -> Plan[Application]:
-            return plan_deletion(*await self.find(ref))
-
-        return await carry_out(self.store, make, f"application {ref!r}")
+        return await self._delete(ref)

@@ -9,16 +9,14 @@ Rule 2: an agent that is stopped notes the time itself; if one dies, another hos
 
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 
 import msgspec
 
-from plait.model.checks import Invalid
-from plait.model.codec import decode, encode
+from plait.model.codec import encode
 from plait.model.entities import Host
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Conflict, Item, KeyAt, Put, Reader, Store
-from plait.store.reads import read_item
+from plait.store.api import MAX_COMMIT_OPS, Conflict, KeyAt, Put, Reader, Store
+from plait.store.reads import read_item, readable, reported
 
 Silent = dict[str, float | None]
 """Silent hosts by name, and when their agents ended, in seconds since 1970; None: unknown."""
@@ -36,7 +34,8 @@ async def silent_among(store: Reader, hosts: Iterable[str]) -> Silent:
     silent: Silent = {}
     for name in names:
         if keys.health(name) not in found:
-            host = _known(found.get(keys.inventory(name)))
+            item = found.get(keys.inventory(name))
+            host = None if item is None else reported(Host, keys.inventory(name), item.value)
             silent[name] = None if host is None else host.silent_since
     return silent
 
@@ -51,8 +50,7 @@ async def note_silence(
     key = keys.inventory(host)
     while True:
         item = await read_item(store, key)
-        before = _known(item)
-        if item is None or before is None:
+        if item is None or (before := reported(Host, key, item.value)) is None:
             return
         after = msgspec.structs.replace(
             before,
@@ -70,15 +68,8 @@ async def note_silence(
 
 async def has_ended_on_purpose(store: Reader, host: str) -> bool:
     """Return whether a host's agent was stopped, or the host shut out or deleted. Raises StoreError."""
-    known = _known(await read_item(store, keys.inventory(host)))
-    return known is None or known.ended_on_purpose
-
-
-def _known(item: Item | None) -> Host | None:
-    """The record of a host; None if there is none, or one that can't be read: `plait audit` names it."""
-    with suppress(Invalid):
-        return None if item is None else decode(Host, item.value)
-    return None
+    known = readable(Host, (await store.get([keys.inventory(host)])).items)
+    return all(each.ended_on_purpose for each in known)
 
 
 def since_text(since: float | None) -> str:

@@ -10,15 +10,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from plait.intent.commit.transactions import (
-    Failed,
-    Plan,
-    carry_out,
-    plan_change,
-    plan_creation,
-    plan_deletion,
-    updated,
-)
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_creation, updated
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.external.egress_routers import address_of, read_egress_routers, shared_address
 from plait.intent.external.outside_addresses import AddressChoice
@@ -132,12 +124,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
 
     async def keep_for(self, ref: str, owner: str) -> FloatingAddress:
         """Set `FloatingAddress.kept_for`. Raises NotFound."""
-
-        async def make(failed: Failed) -> Plan[FloatingAddress]:
-            before, revision = await self.find(ref)
-            return plan_change(before, msgspec.structs.replace(before, kept_for=owner), revision)
-
-        return await carry_out(self.store, make, f"floating IP {ref!r}")
+        return await self._update(ref, {"kept_for": owner})
 
     async def list(self) -> list[FloatingAddress]:
         """Return all of the project, by address."""
@@ -149,12 +136,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
     async def delete(self, ref: str) -> FloatingAddress:
         """Delete a floating IP, which frees its address. Raises NotFound; InUse if ports of it
         are published."""
-
-        async def make(failed: Failed) -> Plan[FloatingAddress]:
-            floating, revision = await self.find(ref)
-            return plan_deletion(floating, revision, await self._refuse_published(floating))
-
-        return await carry_out(self.store, make, f"floating IP {ref!r}")
+        return await self._delete(ref, self._refuse_published)
 
     async def _refuse_published(self, floating: FloatingAddress) -> Compare:
         """Return compares that hold while no port of the address is published. Raises InUse."""

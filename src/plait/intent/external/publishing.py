@@ -17,15 +17,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypedDict, Unpack
 
-from plait.intent.commit.transactions import (
-    Failed,
-    Plan,
-    born,
-    carry_out,
-    gone,
-    in_flight,
-    plan_deletion,
-)
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, in_flight
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.egress_routers import (
     EgressRouters,
@@ -288,11 +280,7 @@ class PublishedPorts(NamedObjects[Publication]):
 
     async def unpublish(self, ref: str) -> Publication:
         """Remove a published port. Raises NotFound, and IntentError if several match."""
-
-        async def make(failed: Failed) -> Plan[Publication]:
-            return plan_deletion(*await self.find(ref))
-
-        return await carry_out(self.store, make, f"published port {ref!r}")
+        return await self._delete(ref)
 
     async def unpublish_all(self, ids: Sequence[str]) -> None:
         """Remove published ports, several in each commit. Those that are already removed are skipped."""

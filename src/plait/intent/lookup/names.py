@@ -199,7 +199,7 @@ async def refuse_taken(store: Reader, kind: type[Named], project: str, name: str
     key = name_key(kind, project, name)
     if key in failed and (await store.get([key])).items:
         raise Taken(
-            f"there is {an(_term(kind.kind))} {name!r} in project {project!r} already",
+            f"there is {an(term(kind.kind))} {name!r} in project {project!r} already",
             "choose another name, or delete that one",
         )
 
@@ -222,7 +222,7 @@ async def claimed_error(store: Reader, claim: str, owner: bytes, what: str, way_
     return Taken(f"{what} is taken by {await describe_port(store, owner)}", way_out)
 
 
-def _term(kind: str) -> str:
+def term(kind: str) -> str:
     """Return the noun for a kind in messages. The kind itself is a value in JSON, so it stays."""
     return "floating IP" if kind == FloatingAddress.kind else kind
 
@@ -236,7 +236,7 @@ def not_found(kind: type[Entity], project: str, ref: str) -> NotFound:
     """Return the error for a name or id that no object has."""
     command = kind_of(kind).command or kind.kind
     return NotFound(
-        f"there is no {_term(kind.kind)} {ref!r} in project {project!r}",
+        f"there is no {term(kind.kind)} {ref!r} in project {project!r}",
         f"'plait {command} list' shows those that exist",
         SoughtName(ref, [name_key(kind, project, "")], project),
     )
@@ -280,5 +280,5 @@ def described(thing: ProjectObject) -> str:
     """Like "port 'web-1' (1f…)"; the id alone if it has no other name."""
     title = thing.title_aside if isinstance(thing, Titled) else ""
     if thing.name == thing.id:
-        return f"{_term(thing.kind)} {thing.id}{title}"
-    return f"{_term(thing.kind)} {thing.name!r}{title} ({thing.id})"
+        return f"{term(thing.kind)} {thing.id}{title}"
+    return f"{term(thing.kind)} {thing.name!r}{title} ({thing.id})"

@@ -131,10 +131,6 @@ class Networks(NamedObjects[Network]):
         """End a network's `is_unfinished`. Raises NotFound."""
         await self._update(ref, {"is_unfinished": False, "of_engine": of_engine})
 
-    async def list(self) -> list[Network]:
-        """All of the project, by name."""
-        return await listing.networks(self.store, self.project)
-
     async def set(
         self,
         ref: str,

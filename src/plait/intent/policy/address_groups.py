@@ -118,18 +118,16 @@ class AddressGroups(NamedObjects[AddressGroup]):
         return group
 
     async def _write(self, group: AddressGroup, writes: Sequence[Write]) -> None:
-        await in_flight(portions(writes), partial(self._write_chunk, group))
-
-    async def _write_chunk(self, group: AddressGroup, writes: Sequence[Write]) -> None:
         key = keys.address_group(group.id)
 
-        async def make(failed: Failed) -> Plan[None]:
+        async def make(portion: Sequence[Write], failed: Failed) -> Plan[None]:
             item = await read_item(self.store, key)
             if item is None:
                 raise names.not_found(AddressGroup, self.project, group.name)
-            return Plan(None, (KeyAt(key, item.revision),), writes)
+            return Plan(None, (KeyAt(key, item.revision),), portion)
 
-        await carry_out(self.store, make, f"entries of address group {group.name!r}")
+        what = f"entries of address group {group.name!r}"
+        await in_flight(portions(writes), lambda portion: carry_out(self.store, partial(make, portion), what))
 
 
 def canonical(prefixes: Sequence[str]) -> list[str]:
