@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from plait.apps.external import CONNTRACK_LOOKUP
 from plait.apps.floating_ips import LocalFloatingIp, local_floating_ip
 from plait.apps.gateway_hosts import egress_buckets
-from plait.apps.ingress import egress_gateways
+from plait.apps.ingress import egresses_of
 from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.flows.actions import TO_TUNNEL_SENDER
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -36,7 +36,6 @@ from plait.flows.registers import FROM_TUNNEL, IS_ONGOING, NETWORK, ROUTER
 from plait.flows.tables.snat import ExitNewTable, ExitTable, LeaveTable
 from plait.model.routing.external import RouterGateway
 from plait.model.routing.routers import Router
-from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import (
@@ -76,9 +75,7 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         established = match(**sender, **in_state(State.ESTABLISHED), ct_zone=target.ofport)
         yield ExitTable.ONGOING.flow(established, apply(IS_ONGOING.set(1), CONNTRACK_LOOKUP))
     asked: list[Router] = []
-    for interface, router, gateway in egress_gateways(lens, target.network.id):
-        if gateway.network != external.id or not span(interface.prefix).covers(span(fixed_ip)):
-            continue
+    for _, router, gateway in egresses_of(lens, target.network.id, fixed_ip, external.id):
         unknown = {**sender, **ROUTER.is_(router.vni), **NEW}
         if gateway.is_routed(fixed_ip):
             as_before = apply(ct_clear(), resubmit(Table.EXIT_NEW))

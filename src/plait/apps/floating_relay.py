@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from plait.apps.external import hairpin_flow, on_link_hairpin_flows
 from plait.apps.gateway_hosts import is_first_live_host, live_hosts, tunnel_bucket
-from plait.apps.ingress import egress_gateways, enter_actions
+from plait.apps.ingress import egresses_of, enter_actions
 from plait.apps.snat import address_responder_flows
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -30,7 +30,6 @@ from plait.flows.tables.snat import ExitTable, OutsideTable
 from plait.model.entities import LiveHost, Network
 from plait.model.routing.external import FloatingAddress
 from plait.model.routing.routers import Router
-from plait.model.routing.topology import span
 from plait.model.routing.uplinks import relays_of
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import gateway_hosts
@@ -75,9 +74,8 @@ def _gateway_routers(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
     """Yield the routers with gateway hosts that connect a floating IP's endpoint to its external network."""
     if floating.port_network is None or floating.inside is None:
         return
-    for interface, router, gateway in egress_gateways(lens, floating.port_network):
-        can_relay = gateway.hosts and gateway.network == floating.network
-        if can_relay and span(interface.prefix).covers(span(floating.inside)):
+    for _, router, gateway in egresses_of(lens, floating.port_network, floating.inside, floating.network):
+        if gateway.hosts:
             yield router
 
 

@@ -311,7 +311,7 @@ def _gateway_host_flows(
         priority = ExitTable.GATEWAY_UNIQUE_LOCAL if sources.is_unique_local else ExitTable.GATEWAY_EGRESS
         yield priority.flow(match(**tunnelled, **sources.fields), egress)
         if not sources.is_routed:
-            yield from nat_exceptions.router_ping_flows(external, router, version)
+            yield from nat_exceptions.ping_collision_flows(external, version, router)
     yield from gateway_routes.inward_route_flows(lens, router, external, mac, version)
     if version == 6:
         yield nat_exceptions.egress_too_big_flow(tunnelled)

@@ -95,13 +95,16 @@ def egress_gateways(lens: Lens, network: str) -> Iterator[Egress]:
             yield Egress(interface, router, router.gateway)
 
 
+def egresses_of(lens: Lens, network: str, address: str, external: str) -> Iterator[Egress]:
+    """Yield those `egress_gateways` that connect an address of `network` to the network `external`."""
+    for egress in egress_gateways(lens, network):
+        if egress.gateway.network == external and span(egress.interface.prefix).covers(span(address)):
+            yield egress
+
+
 def interface_towards(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
     """Return the router interface by which an address in `network` reaches `external`; None if none does."""
-    address_span = span(address)
-    for interface, _, gateway in egress_gateways(lens, network):
-        if gateway.network == external.id and span(interface.prefix).covers(address_span):
-            return interface
-    return None
+    return next((egress.interface for egress in egresses_of(lens, network, address, external.id)), None)
 
 
 def enter_instructions(lens: Lens, network: Network) -> bytes:

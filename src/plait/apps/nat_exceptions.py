@@ -40,7 +40,6 @@ from plait.flows.alias import ALIASES_V4, ALIASES_V6
 from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, FRAGMENT, ICMPV4, ICMPV6, NEW, RELATED, UNFRAGMENTED
 from plait.flows.pipeline import Table
-from plait.flows.priority import Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, HAS_ICMP_MTU, ICMP_MTU, LINK, NETWORK, ROUTER
 from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
@@ -107,55 +106,21 @@ def ingress_fragment_flows(
         yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), punt)
 
 
-def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
-    """Yield the flows that let two endpoints ping with one ICMP identifier from this host's SNAT address.
+def ping_collision_flows(external: Network, version: int, router: Router | None = None) -> Iterator[Flow]:
+    """Yield the flows that let two endpoints ping with one ICMP identifier from one SNAT address.
 
-    They match pings of IP version `version` on the external network `external`. Conntrack can't translate the
-    second ping, which reaches LEAVE with its alias as the source. It goes to the agent for another
-    identifier, and its reply goes there to get the original back.
+    They match pings of IP version `version` on the external network `external`: from this host's SNAT
+    address, or from that of `router` on its gateway host. Conntrack can't translate the second ping, which
+    reaches LEAVE with its former source: an alias in the host's case, and any address in the router's. It
+    goes to the agent for another identifier, and its reply goes there to get the original back.
     """
-    aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
-    yield from _ping_collision_flows(
-        NETWORK.is_(external.vni),
-        aliases,
-        version,
-        collision=LeaveTable.HOST_PING_COLLISION,
-        reply=EnterBackendTable.HOST_PING_REPLY,
-    )
-
-
-def router_ping_flows(external: Network, router: Router, version: int) -> Iterator[Flow]:
-    """Yield the flows that let two endpoints ping with the same ICMP identifier from a router's SNAT address.
-
-    They match pings of IP version `version` that `router` sends to the external network `external`, on its
-    gateway host. Conntrack can't translate the second ping, so it goes from LEAVE to the agent for another
-    identifier. Its reply goes to the agent to get the original back.
-    """
-    in_router = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
-    yield from _ping_collision_flows(
-        in_router,
-        {},
-        version,
-        collision=LeaveTable.ROUTER_PING_COLLISION,
-        reply=EnterBackendTable.ROUTER_PING_REPLY,
-    )
-
-
-def _ping_collision_flows(
-    scope: Mapping[str, Value],
-    untranslated: Mapping[str, Value],
-    version: int,
-    *,
-    collision: Priority,
-    reply: Priority,
-) -> Iterator[Flow]:
-    """Yield the flows that send a ping to the agent if SNAT failed because its ICMP identifier is in use.
-
-    The agent gives the request another identifier. The reply goes to the agent too, which restores the
-    original. `scope` matches the external network and, for centralized SNAT, the router. `untranslated`
-    matches the request's source address before SNAT; if it is empty, any source matches. `collision` is the
-    table and priority of the request's flow, and `reply` those of the reply's.
-    """
+    scope = NETWORK.is_(external.vni)
+    if router is None:
+        untranslated = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
+        collision, reply = LeaveTable.HOST_PING_COLLISION, EnterBackendTable.HOST_PING_REPLY
+    else:
+        scope, untranslated = scope | ROUTER.is_(router.vni), {}
+        collision, reply = LeaveTable.ROUTER_PING_COLLISION, EnterBackendTable.ROUTER_PING_REPLY
     collided = match(**{**scope, **untranslated, **ECHO_REQUESTS[version]})
     yield collision.flow(collided, to_agent(Punt.ECHO_TAKEN))
     renumbered_reply = match(**{**scope, **_ECHO_REPLIES[version]}, ct_mark=(RENUMBERED, RENUMBERED))

@@ -39,7 +39,7 @@ from plait.apps.gateway_routes import routed_ingress_mac
 from plait.apps.resolve import address_conflict_flow
 from plait.apps.tracking import ZONE_OF_NAT
 from plait.flows.actions import to_agent
-from plait.flows.address_numbers import ipv4_number, link_local_number, mac_number, prefix_match
+from plait.flows.address_numbers import ipv4_number, link_local_address, mac_number, prefix_match
 from plait.flows.flow import Flow
 from plait.flows.matches import (
     ADVERTISEMENT,
@@ -139,7 +139,7 @@ def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
     yield L2Table.ROUTED_TO_UPLINK.flow(routed, apply(set_field("eth_src", host_mac), output(uplink)))
     routed_in = match(**in_network, eth_src=routed_ingress_mac(lens.here_is(), network))
     yield L2Table.ROUTED_TO_UPLINK.flow(routed_in, apply(output(uplink)))
-    link_local = str(IPv6Address(link_local_number(mac_number(interface.mac))))
+    link_local = link_local_address(interface.mac)
     for address in (interface.address, link_local) if interface.version == 6 else (interface.address,):
         yield ResolveTable.UPLINK_FOR_ROUTER.flow(
             match(**in_network, in_port=uplink, **request_for(address)), b""

@@ -13,14 +13,13 @@ Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from plait.apps.ingress import Egress, egress_gateways
+from plait.apps.ingress import Egress, egresses_of
 from plait.flows.flow import Flow, Meter
 from plait.flows.registers import OUT_PORT
 from plait.flows.tables.output import DeliverTable
 from plait.model.networks.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
 from plait.model.routing.external import FloatingAddress, uplink_mtu_bytes
 from plait.model.routing.routers import Router
-from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.metering import of_floating, of_port, of_router
 from plait.model.view.records import ResolvedEndpoint
@@ -178,12 +177,7 @@ def _router_of(lens: Lens, floating: FloatingAddress) -> Router | None:
         return lens.router(floating.router)
     if floating.port_network is None or floating.inside is None:
         return None
-    inside = span(floating.inside)
-    return limiting_router(
-        egress
-        for egress in egress_gateways(lens, floating.port_network)
-        if egress.gateway.network == floating.network and span(egress.interface.prefix).covers(inside)
-    )
+    return limiting_router(egresses_of(lens, floating.port_network, floating.inside, floating.network))
 
 
 def _instruction(meter: Meter | None) -> bytes:

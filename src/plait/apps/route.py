@@ -41,7 +41,6 @@ Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (the interface-less mod
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from ipaddress import IPv6Address
 
 from plait.apps import egress
 from plait.apps.resolve import responder_flow
@@ -49,15 +48,16 @@ from plait.apps.router_rules import NO_HOST, NO_ROUTE, RoutePriorities, route_pr
 from plait.apps.transport import tunnel_egress_flows
 from plait.flows.actions import (
     DESTINATION_AS_NEXT_HOP,
+    TO_TUNNEL_SENDER,
     check_mtu,
     responder_instructions,
     set_next_hop,
     tunnel_to,
 )
-from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
+from plait.flows.address_numbers import link_local_address, mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow
-from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, ICMPV4, IP_TYPES, LATER_FRAGMENT
+from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, ICMPV4, IP_TYPES, LATER_FRAGMENT, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER
 from plait.flows.tables.admission import ClassifyTable
@@ -69,7 +69,7 @@ from plait.model.routing.routers import router_mac, segment_between
 from plait.model.routing.topology import Hop, Route, span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_FRAGMENT
-from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move, multipath, set_field
+from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, multipath, set_field
 from plait.wire.openflow.oxm import Value, match
 
 SourceMacOf = Callable[[Network], int]
@@ -241,7 +241,7 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     to_mac = {**in_network, "eth_dst": mac, "eth_type": ETH_TYPES[interface.version]}
     addresses, pings = [interface.address], [ICMPV4]
     if interface.version == 6:
-        addresses.append(link_local := str(IPv6Address(link_local_number(mac))))
+        addresses.append(link_local := link_local_address(interface.mac))
         pings = [ECHO_REQUESTS[6], {"ip_proto": PROTO_FRAGMENT, **LATER_FRAGMENT}]
         to_link_local = match(**in_network, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
         yield RouteTable.OWN_ADDRESS.flow(to_link_local, goto(Table.LOCAL))
@@ -278,9 +278,7 @@ def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
         return
     # Match the MAC, too: egress that is tunnelled to a gateway host has the same VNI, but other MACs.
     tunnel_match = {"tun_id": router.vni, "eth_dst": mac_number(router_mac(host.vtep))}
-    save_remote_vtep = (
-        move("tun_ipv6_src", "tun_ipv6_dst", 128) if ":" in host.vtep else move("tun_src", "tun_dst", 32)
-    )
+    save_remote_vtep = TO_TUNNEL_SENDER[version_of(host.vtep)]
     set_registers = NETWORK.set(router.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
     to_route = instructions(apply(set_registers, save_remote_vtep), goto(Table.ROUTE))
     for tunnel_port in lens.tunnels_in(segment.transport):

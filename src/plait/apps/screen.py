@@ -16,7 +16,6 @@ other hosts never enter SCREEN, which is empty unless a host is confined.
 """
 
 from collections.abc import Iterator
-from ipaddress import IPv6Address
 from itertools import chain
 from typing import NamedTuple
 
@@ -27,7 +26,7 @@ from plait.apps.external import PUBLISHED_REPLY_MAC
 from plait.apps.floating_ips import public_address
 from plait.apps.floating_relay import RELAYED_MAC, relayed_floating_ip
 from plait.apps.switch import ROUTER_ONLY_MATCHES
-from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
+from plait.flows.address_numbers import link_local_address, prefix_match
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import (
     ANY_SOLICITATION,
@@ -49,6 +48,7 @@ from plait.model.cluster.grants import Confinement
 from plait.model.routing.external import Publication
 from plait.model.security.policy import Protocol
 from plait.model.view.lens import Lens
+from plait.model.view.records import Key
 from plait.model.view.screening import grant_in
 from plait.wire.internet import ETHERNET_HEADER_BYTES, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import apply, goto, move
@@ -138,7 +138,7 @@ def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_Permitt
         for address in grant.addresses:
             endpoint = lens.endpoint_at(network.id, address) if ":" in address else None
             if endpoint is not None and endpoint.host == confinement.host:
-                link_local = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
+                link_local = link_local_address(endpoint.mac)
                 yield network.vni, link_local, {}, transport.tunnel_ingress_instructions(network)
 
 
@@ -184,8 +184,7 @@ def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_P
     PUBLISHED_REPLY_MAC as the destination.
     """
     for external in lens.external_networks():
-        for _, publication in sorted(lens.members("publications", external.id).items()):
-            assert isinstance(publication, Publication)
+        for publication in lens.sorted_members(Publication, Key("publications", external.id)):
             for version in sorted(set(map(version_of, _granted_targets(lens, confinement, publication)))):
                 if (public := public_address(lens, publication, version)) is None:
                     continue

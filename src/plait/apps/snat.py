@@ -76,7 +76,7 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield from address_responder_flows(external.vni, snat_address.address, mac)
         yield from shared_address_flows(lens, external, snat_address.address, mac, zone)
         if zone is not None:
-            yield from nat_exceptions.host_ping_flows(external, version_of(snat_address.address))
+            yield from nat_exceptions.ping_collision_flows(external, version_of(snat_address.address))
 
 
 def shared_address_flows(

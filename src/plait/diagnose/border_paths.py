@@ -14,7 +14,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
 from plait.model.routing.routers import Router
 from plait.model.routing.topology import Topology, span
-from plait.model.view.packet_path import PacketPath, disabled_router, longest_route
+from plait.model.view.packet_path import PacketPath, disabled_network, disabled_router, longest_route
 from plait.reach.api import FOREIGN_PORT
 
 
@@ -41,7 +41,7 @@ def host_refusal(stored: Stored, port: Port) -> str:
 def exit_refusal(stored: Stored, sender: Port, path: PacketPath, network: Network) -> str:
     """Return why a packet on `path` reaches no foreign machine in `network`; "" if it may."""
     if not network.enabled:
-        return _disabled(network)
+        return disabled_network(network)
     if (reason := host_refusal(stored, sender)) or path.router is None or not uses_border(stored):
         return reason
     router = path.router
@@ -59,15 +59,14 @@ def bridged_entry(
 ) -> PacketPath:
     """Return the path of a packet from a foreign machine in a shared network."""
     if not network.enabled:
-        return PacketPath(reason=_disabled(network))
+        return PacketPath(reason=disabled_network(network))
     routers = [router for router in stored.routers.values() if router.speaks_bgp]
     here = [at for at in stored.interfaces if at.network == network.id]
     stretching = [router for router in routers if any(at.router == router.id for at in here)]
     closed = topology.joined(network.id) - {network.id} - _stretched(stored, topology, stretching)
     if reason := _forgery(stored, closed, source):
         return PacketPath(reason=reason)
-    subnets = (subnet for subnet in stored.subnets.values() if subnet.network == network.id)
-    if any(span(subnet.prefix).covers(span(target)) for subnet in subnets):
+    if stored.subnet_with(network.id, target) is not None:
         return PacketPath(hops=((network.id, target),))
     gateways = {at.router for at in here if span(at.prefix).covers(span(source))}
     paths = [_routed(topology, router, target) for router in stretching if router.id in gateways]
@@ -117,10 +116,6 @@ def _forgery(stored: Stored, networks: Container[str], source: str) -> str:
         if subnet.network in networks and span(subnet.prefix).covers(span(source)):
             network = stored.networks[subnet.network]
             if not network.enabled:
-                return _disabled(network)
+                return disabled_network(network)
             return f"{source} lies in network {network.name!r}, from which no foreign packet is accepted here"
     return ""
-
-
-def _disabled(network: Network) -> str:
-    return f"network {network.name!r} is disabled: 'plait network set {network.name} --enabled' enables it"

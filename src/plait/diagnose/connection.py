@@ -232,10 +232,7 @@ class ConnectionCheck:
     def routers_towards(self, network: str, target: str) -> list[Router] | None:
         """Return the routers on a network for an address's IP version; None if the address is on-link."""
         wanted = span(target)
-        if any(
-            subnet.network == network and span(subnet.prefix).covers(wanted)
-            for subnet in self._stored.subnets.values()
-        ):
+        if self._stored.subnet_with(network, target) is not None:
             return None
         ids = {
             interface.router
@@ -278,7 +275,7 @@ class ConnectionCheck:
             source,
             target,
             network=self._stored.networks.get(sender.network),
-            subnets=(subnet for subnet in self._stored.subnets.values() if subnet.network == sender.network),
+            subnets=self._stored.subnets_of(sender.network),
             interfaces=self._topology.interfaces_on(sender.network),
             is_neighbour=is_neighbour,
         )

@@ -153,7 +153,7 @@ def _answer_refusal(stored: Stored, check: ConnectionCheck, port: Port, source: 
 
 async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, address: str) -> str:
     """Return why a container answers a foreign address by another network than a port's; "" if it doesn't."""
-    prefixes = [subnet.prefix for subnet in stored.subnets.values() if subnet.network == port.network]
+    prefixes = [subnet.prefix for subnet in stored.subnets_of(port.network)]
     prefixes += (interface.prefix for interface in stored.interfaces)  # It has routes to these.
     is_container = port.is_secondary or port.namespace is not None
     if not is_container or any(span(prefix).covers(span(address)) for prefix in prefixes):

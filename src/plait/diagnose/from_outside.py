@@ -20,7 +20,6 @@ from plait.diagnose.connection import Arrival, ConnectionCheck, first_packet
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import (
-    external_subnet,
     live_gateway_hosts,
     missing_link,
     no_return_route,
@@ -123,10 +122,10 @@ class _IngressCheck:
         await records.reading.hosts()
         await records.reading.objects(NetworkSource, externals)
         for id in externals:
-            subnet = external_subnet(stored, id, entering.address)
+            subnet = stored.subnet_with(id, entering.address)
             if subnet is not None and (network := stored.networks.get(id)) is not None:
                 entering.network = network.name
-                if external_subnet(stored, id, entering.client) is None:
+                if stored.subnet_with(id, entering.client) is None:
                     entering.last_hop = subnet.gateway or ""
                 return await self._to_owner(network, await records.owner_of(subnet.id, entering.address))
         uplink = next(filter(is_host_uplink, stored.networks.values()), None)

@@ -25,6 +25,7 @@ from plait.intent.services.service_state import UNCHECKED, ServiceState, state_o
 from plait.model.checks import Invalid
 from plait.model.cluster.membership import Admission
 from plait.model.codec import decode
+from plait.model.compose.applications import project_option
 from plait.model.engines.containers import lasting_name
 from plait.model.engines.label_needs import services_named
 from plait.model.entities import (
@@ -188,7 +189,7 @@ async def bound_ports(store: Store) -> BoundPorts:
 
 
 def _disabled_notice(network: Network, ports: int) -> Problem:
-    project = "" if network.project == DEFAULT_PROJECT else f" --project {network.project}"
+    project = project_option(network.project)
     fault = fault_kinds.NETWORK_DISABLED(ports=counted(ports, "port"), network=network.name, options=project)
     return fault.of(Network.kind, network.name, network.project)
 
@@ -284,7 +285,7 @@ async def _still_published(store: Store, retired: Sequence[Service]) -> list[Pro
     for portion in portions(retired):
         uses = await store.snapshots([keys.used.prefix(service.id, PUBLICATION) for service in portion])
         for service in (service for service, own in zip(portion, uses, strict=True) if own.items):
-            project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
+            project = project_option(service.project)
             fault = fault_kinds.SERVICE_EMPTY(service=service.name, options=project).with_remedy(
                 "its published port stays: start a container with its label, or run "
                 f"'plait service delete {service.name} --force{project}'"
@@ -353,8 +354,7 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
     ]
     if (is_served or service.orchestration is not None) and not dead and not unchecked:
         return None
-    project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
-    named = {"service": service.name, "options": project}
+    named = {"service": service.name, "options": project_option(service.project)}
     if dead:
         kind = fault_kinds.BACKENDS_DEAD if is_served else fault_kinds.SERVICE_DEAD
         count = f"{len(dead)} of {counted(len(state.backends), 'backend')}"
@@ -467,10 +467,9 @@ async def open_dns_problems(store: Store, hosts: Sequence[HostState]) -> list[Pr
     if not groups or await older_agents(store):
         return []
     return [
-        fault_kinds.GROUP_DNS_OPEN(
-            group=group.name,
-            options="" if group.project == DEFAULT_PROJECT else f" --project {group.project}",
-        ).of(Group.kind, group.name, group.project)
+        fault_kinds.GROUP_DNS_OPEN(group=group.name, options=project_option(group.project)).of(
+            Group.kind, group.name, group.project
+        )
         for group in groups
     ]
 

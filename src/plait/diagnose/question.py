@@ -232,10 +232,7 @@ class QuestionRecords:
 
     async def _ports_that_generated(self, network: str, addresses: Iterable[str]) -> set[str]:
         """Return the ids of ports whose endpoints chose one of the addresses; only hosts record that."""
-        subnets = [subnet for subnet in self.stored.subnets.values() if subnet.network == network]
-        asked = {
-            address for address in addresses if is_link_local(address) or _is_in_subnets(subnets, address)
-        }
+        asked = {ip for ip in addresses if is_link_local(ip) or self.stored.subnet_with(network, ip)}
         if not asked:
             return set()
         endpoints = readable(Endpoint, (await self.store.snapshot(keys.reach.prefix(network))).items)
@@ -266,7 +263,3 @@ class QuestionRecords:
             for pair in msgspec.json.decode(item.value, type=tuple[AddressPair, ...])
             if pair.address in asked
         }
-
-
-def _is_in_subnets(subnets: Iterable[Subnet], address: str) -> bool:
-    return any(span(subnet.prefix).covers(span(address)) for subnet in subnets)

@@ -176,10 +176,7 @@ def join(stored: Stored, one: Port, other: Port) -> str:
     internal = next((network for network in ends if network.is_internal), None)
     if internal is not None:
         return no_router_on(internal)[1]
-    near, far = (
-        [span(subnet.prefix) for subnet in stored.subnets.values() if subnet.network == port.network]
-        for port in (one, other)
-    )
+    near, far = ([span(subnet.prefix) for subnet in stored.subnets_of(port.network)] for port in (one, other))
     if any(prefix.overlaps(theirs) for prefix in near for theirs in far):
         return "a router joins networks, but these have overlapping subnets: give one of them another subnet"
     names = " ".join(f"--network {network.name}" for network in ends)

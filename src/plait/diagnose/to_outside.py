@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import LiveHost, Network, Port, Subnet
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.networks.host_address import METADATA_V4
 from plait.model.routing.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.routing.host_uplink import (
@@ -32,7 +32,13 @@ from plait.model.routing.uplinks import by_preference, has_uplink, relays_of, ro
 from plait.model.security.domains import is_public
 from plait.model.security.policy import Protocol
 from plait.model.security.verdict import Attempt
-from plait.model.view.packet_path import external_routes, inward_routes, longest_route, no_router_on
+from plait.model.view.packet_path import (
+    disabled_network,
+    external_routes,
+    inward_routes,
+    longest_route,
+    no_router_on,
+)
 from plait.model.view.records import PeerStates
 from plait.model.view.routed_subnets import is_routed_by
 from plait.model.view.router_peers import first_living, gateway_hosts
@@ -178,9 +184,9 @@ def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
     """Return the route that the outside needs to an untranslated address behind a router."""
     gateway = router.gateway
     assert gateway is not None
-    if external_subnet(stored, gateway.network, address) is not None:
+    if stored.subnet_with(gateway.network, address) is not None:
         return ""
-    prefixes = [subnet.prefix for subnet in stored.subnets.values() if subnet.network == port.network]
+    prefixes = [subnet.prefix for subnet in stored.subnets_of(port.network)]
     prefixes += (route.destination for route in router.routes)
     prefix = next((candidate for candidate in prefixes if span(candidate).covers(span(address))), address)
     network = stored.name_of("network", gateway.network)
@@ -275,8 +281,7 @@ def _explain_unannounced(stored: Stored, sender: Port, source: str) -> str:
 def no_uplink(stored: Stored, external: Network, host: str) -> str:
     """Why a host can't send to an external network, or be reached from there; "" if it can or is unknown."""
     if not external.enabled:
-        name = external.name
-        return f"network {name!r} is disabled: 'plait network set {name} --enabled' enables it"
+        return disabled_network(external)
     if not host or any((snat.host, snat.network) == (host, external.id) for snat in stored.exits):
         return ""
     if is_host_uplink(external):
@@ -311,15 +316,9 @@ def no_return_route(stored: Stored, network: Network, port: Port, inside: str) -
     return f"{problem}: 'plait router set-gateway ROUTER {network.name}' connects them"
 
 
-def external_subnet(stored: Stored, network: str, address: str) -> Subnet | None:
-    """The subnet of a network that has an address."""
-    subnets = (subnet for subnet in stored.subnets.values() if subnet.network == network)
-    return next((subnet for subnet in subnets if span(subnet.prefix).covers(span(address))), None)
-
-
 def _is_in_pool(stored: Stored, external: Network, address: str) -> bool:
     """Whether an address outside is Plait's to give."""
-    subnet = external_subnet(stored, external.id, address)
+    subnet = stored.subnet_with(external.id, address)
     if subnet is None or address == subnet.gateway:
         return False
     return any(span(prefix).covers(span(address)) for prefix in ours(subnet))
@@ -407,7 +406,7 @@ def _by_gateway_host(
             f"host {here!r} gets no BFD answer from any gateway host of router {router.name!r} ({listed})"
         )
         return "", "", "", f"{reason}: are their switches running, and does the underlay reach them?"
-    address = same_family((fixed.address for fixed in gateway.addresses), source)
+    address = gateway.address(version_of(source))
     if address is None:
         return living, "", "", f"router {router.name!r} has no external address of that IP version"
     return living, address, f"the address of router {router.name!r}", ""
@@ -439,7 +438,7 @@ def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -
     )
     if snat_record is None:
         return host, "", "", no_uplink(stored, external, host)
-    address = same_family((fixed.address for fixed in snat_record.addresses), source)
+    address = snat_record.address(version_of(source))
     if address is None:
         reason = f"host {host!r} has no address of that IP version on network {external.name!r}"
         return (
@@ -458,18 +457,14 @@ def same_family(addresses: Iterable[str], other: str) -> str | None:
 
 def _next_hop(stored: Stored, router: Router, external: Network, target: str) -> tuple[str, str]:
     """Return the next hop outside, or the reason why there is none."""
-    if external_subnet(stored, external.id, target) is not None:
+    if stored.subnet_with(external.id, target) is not None:
         return target, ""
     routes = external_routes(router, stored.subnets.values())
     if covering := [route for route in routes if span(route.destination).covers(span(target))]:
         return max(covering, key=lambda route: span(route.destination).bits).next_hops[0], ""
     version = 6 if ":" in target else 4
-    subnets = [subnet for subnet in stored.subnets.values() if subnet.network == external.id]
-    gateways = [
-        candidate.gateway
-        for candidate in subnets
-        if candidate.version == version and candidate.gateway is not None
-    ]
+    subnets = stored.subnets_of(external.id)
+    gateways = [each.gateway for each in subnets if each.version == version and each.gateway is not None]
     if not gateways:
         return "", f"network {external.name!r} has no IPv{version} subnet with a gateway: give it one"
     return gateways[0], ""

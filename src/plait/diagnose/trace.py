@@ -23,7 +23,7 @@ from plait.diagnose.path import Departure, Path, address_of
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.service import backend_addresses
 from plait.diagnose.targets import Target, no_common_version
-from plait.diagnose.to_outside import Leaving, external_subnet, leave, same_family
+from plait.diagnose.to_outside import Leaving, leave, same_family
 from plait.diagnose.tracing import (
     MAC_OUTSIDE,
     Probe,
@@ -38,9 +38,8 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import Network, Port
 from plait.model.messages import first_of
-from plait.model.routing.topology import span
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
 from plait.store.api import Store
@@ -91,9 +90,7 @@ async def _trace_pair(records: QuestionRecords, pair: Pair, probe: Probe) -> Tra
     elif source_ip is not None:
         holders = await records.read_path(sender, source_ip, address)
         resolved = replace(resolved, port=resolved.port or next(iter(holders), None))
-        is_unknown = not holders and any(
-            subnet.network == sender.network for subnet in _subnets_containing(records, address)
-        )
+        is_unknown = not holders and records.stored.subnet_with(sender.network, address) is not None
         if is_unknown or any(port.has_unknown_addresses for port in records.stored.ports.values()):
             await records.read_subscribers(sender)  # Requests may be flooded.
     await records.read_snat_addresses()
@@ -107,10 +104,6 @@ async def _trace_pair(records: QuestionRecords, pair: Pair, probe: Probe) -> Tra
     for feature in FEATURE_DIAGNOSIS:
         tracing.note(*await feature.trace_notes(records.store, sender, resolved.port))
     return verdict
-
-
-def _subnets_containing(records: QuestionRecords, address: str) -> list[Subnet]:
-    return [subnet for subnet in records.stored.subnets.values() if span(subnet.prefix).covers(span(address))]
 
 
 class _FromInside(Tracing):
@@ -445,8 +438,8 @@ class _FromOutside(Tracing):
 
 def _last_hop(stored: Stored, external: Network, client: str) -> str:
     """Return the last hop before the host: the client itself, if it is on the external network."""
-    if external_subnet(stored, external.id, client) is not None:
+    if stored.subnet_with(external.id, client) is not None:
         return client
     version = ip_address(client).version
-    of_network = (subnet for subnet in stored.subnets.values() if subnet.network == external.id)
+    of_network = stored.subnets_of(external.id)
     return next((subnet.gateway or "" for subnet in of_network if subnet.version == version), "")

@@ -29,7 +29,7 @@ from plait.flows.packet import Packet
 from plait.flows.pipeline import Table
 from plait.flows.tracker import Ends
 from plait.intent.lookup.stored_view import Stored
-from plait.model.checks import Invalid
+from plait.model.checks import in_range
 from plait.model.entities import Port
 from plait.model.messages import socket_text
 from plait.model.security.policy import Action, Direction, Protocol, Rule
@@ -193,13 +193,9 @@ class Probe(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int | None = None
 
     def __post_init__(self) -> None:
-        if self.kind.has_ports and not 1 <= self.number <= 65535:
-            raise Invalid(f"{self.kind} port {self.number} is out of range", "choose 1 to 65535")
-        if self.size_bytes is not None and not MIN_SIZE_BYTES <= self.size_bytes <= MAX_SIZE_BYTES:
-            raise Invalid(
-                f"size {self.size_bytes} is out of range",
-                f"choose {MIN_SIZE_BYTES} to {MAX_SIZE_BYTES} bytes",
-            )
+        if self.kind.has_ports:
+            in_range(self.number, 1, 65535, f"{self.kind} port")
+        in_range(self.size_bytes, MIN_SIZE_BYTES, MAX_SIZE_BYTES, "size", " bytes")
 
     @property
     def protocol(self) -> Protocol:

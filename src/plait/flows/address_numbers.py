@@ -55,6 +55,11 @@ def link_local_number(mac: int) -> int:
     return LINK_LOCAL | interface_number(mac)
 
 
+def link_local_address(mac: str) -> str:
+    """`link_local_number` of a canonical MAC address, as text."""
+    return str(IPv6Address(link_local_number(mac_number(mac))))
+
+
 def multicast_mac(address: str) -> int:
     """The group MAC of an IP multicast address (RFC 1112, 6.4; RFC 2464, 7)."""
     if ":" in address:

@@ -5,6 +5,7 @@ from typing import Literal
 from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.connection import State
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6
+from plait.model.routing.host_uplink import version_of as version_of
 from plait.model.security.policy import Protocol
 from plait.model.services import ANY_PORT
 from plait.wire import internet
@@ -68,11 +69,6 @@ def in_state(state: State) -> Fields:
 
 NEW, INVALID = in_state(State.NEW), in_state(State.INVALID)
 RELATED, CT_REPLY = in_state(State.RELATED), in_state(State.REPLY)
-
-
-def version_of(address: str) -> int:
-    """Return the IP version of an address or prefix."""
-    return 6 if ":" in address else 4
 
 
 def l4_port_match(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:

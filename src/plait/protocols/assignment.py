@@ -1,11 +1,11 @@
 """Addresses and options that a port gets by DHCPv6: those of its stateful subnets."""
 
-import ipaddress
 from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv6Network
 
 import msgspec
 
+from plait.model.checks import packed
 from plait.model.entities import Ipv6Mode, Network, Port, Subnet
 from plait.model.networks.dhcp_options import options_for, turned_off
 from plait.protocols.identity import link_local, server_duid, service_mac
@@ -112,8 +112,3 @@ def search_of(subnets: Iterable[Subnet]) -> tuple[str, ...]:
             if name not in names and len(encode_names((*names, name))) <= MAX_NAMES_BYTES:
                 names.append(name)
     return tuple(names)
-
-
-def packed(address: str) -> bytes:
-    """An IPv6 address as 16 bytes."""
-    return ipaddress.IPv6Address(address).packed

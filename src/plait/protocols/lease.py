@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 
 import msgspec
 
+from plait.model.checks import packed
 from plait.model.entities import FormerRole, Network, Port, Subnet
 from plait.model.networks.dhcp_options import is_served, options_for
 from plait.model.networks.host_address import LINK_LOCAL_V4
@@ -148,7 +149,7 @@ def _lease(
     is_routed: bool,
     given: Mapping[int, bytes],
 ) -> Lease:
-    server = FALLBACK_SERVER if router is None else _packed(router)
+    server = FALLBACK_SERVER if router is None else packed(router)
     if subnet.has_gateway_port:
         # The host's services must work while the gateway port is down.
         server = FALLBACK_SERVER
@@ -166,7 +167,7 @@ def _lease(
     informed = encode_options({code: value for code, value in options.items() if code not in _TIMES})
     identified = encode_options({Option.SERVER_ID: server})
     bootstrap = _bootstrap(options)
-    return Lease(_packed(address), server, options, identified + encoded, identified + informed, bootstrap)
+    return Lease(packed(address), server, options, identified + encoded, identified + informed, bootstrap)
 
 
 def _bootstrap(options: Mapping[int, bytes]) -> Bootstrap:
@@ -210,7 +211,7 @@ def _chosen(
         Option.SUBNET_MASK: prefix.netmask.packed,
     }
     if router is not None:
-        options[Option.ROUTER] = _packed(router)
+        options[Option.ROUTER] = packed(router)
     if dns := _all_packed(subnet.dns):
         options[Option.DNS_SERVERS] = dns
     if mtu_bytes is not None:
@@ -253,13 +254,9 @@ def _routes(subnet: Subnet, router: str | None, on_link: tuple[str, ...]) -> byt
     # Clients add routes in this order, so those to next hops outside of the subnet come first.
     outside = dict.fromkeys(hop for _, hop in routes if hop not in near)
     routes = [*((IPv4Network(hop), _ON_LINK) for hop in outside), *routes]
-    return classless_routes((destination, _packed(hop)) for destination, hop in routes)
+    return classless_routes((destination, packed(hop)) for destination, hop in routes)
 
 
 def _all_packed(addresses: Iterable[str]) -> bytes:
     """The IPv4 ones, one after the other."""
-    return b"".join(_packed(address) for address in addresses if ":" not in address)
-
-
-def _packed(address: str) -> bytes:
-    return ipaddress.IPv4Address(address).packed
+    return b"".join(packed(address) for address in addresses if ":" not in address)

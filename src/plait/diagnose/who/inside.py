@@ -11,8 +11,10 @@ from functools import partial
 from itertools import pairwise, product
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from plait.diagnose.border_paths import is_foreign
-from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.connection import ConnectionCheck, first_packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
 from plait.model.routing.topology import Span, span
@@ -43,16 +45,8 @@ class Traffic(NamedTuple):
 
     def attempt(self, source: str, target: str) -> Attempt:
         """Return a first packet of this kind."""
-        ping = ECHO_REQUEST[6 if ":" in target else 4] if self.protocol is Protocol.ICMP else 0
-        kind, code = self.icmp or (ping, 0)
-        return Attempt(
-            source=source,
-            target=target,
-            protocol=self.protocol,
-            number=self.ports[0],
-            icmp_type=kind,
-            icmp_code=code,
-        )
+        first = first_packet(source, target, self.protocol, self.ports[0])
+        return first if self.icmp is None else replace(first, icmp_type=self.icmp[0], icmp_code=self.icmp[1])
 
 
 class Allowed(NamedTuple):

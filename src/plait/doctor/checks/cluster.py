@@ -38,7 +38,7 @@ _FAULTS_SHOWN = 5
 
 async def certificates(facts: Facts) -> Results:
     """Certificates are valid and fit their keys, and other users can't read these."""
-    files = member_files(facts.config)
+    files = of_store(facts.config.store)
     own = inventory.of_member(files, facts.config.host) if files else []
     others = (row for row in _supplied(facts.config) if all(row.file != one.file for one in own))
     rows = list(dict.fromkeys([*own, *others]))
@@ -65,11 +65,6 @@ async def certificates(facts: Facts) -> Results:
         )
 
 
-def member_files(config: Config) -> Files | None:
-    """Return the files of `plait cluster`; None on a host that is no member."""
-    return of_store(config.store)
-
-
 def _supplied(config: Config) -> list[inventory.Row]:
     """Return the operator's files for the store and for the switch."""
     now = time.time()
@@ -79,11 +74,11 @@ def _supplied(config: Config) -> list[inventory.Row]:
 
 async def membership(facts: Facts) -> Results:
     """No `init`, `join` or `promote` is half done, and a manager has the address of its etcd."""
-    files = member_files(facts.config) or Files()
+    files = of_store(facts.config.store) or Files()
     yield "manager" if files.is_manager else "member" if files.is_member else "no 'plait cluster' here"
     for fault in local_faults.faults(files.folder):
         yield Finding(faults.MEMBERSHIP.quoting(Message(*fault)))
-    is_administrator = member_files(facts.config) and files.administrator.certificate.exists()
+    is_administrator = of_store(facts.config.store) and files.administrator.certificate.exists()
     if is_administrator and not isinstance(facts.cluster, Exception):
         from plait.cluster.etcd import managing  # The agent's self-checks read no store.
 
@@ -118,7 +113,7 @@ async def _closed_gossip(facts: Facts, kind: FaultKind, port: Opening, hosts: li
 
 async def managers(facts: Facts) -> Results:
     """The managers take connections for joining and renewals."""
-    files = member_files(facts.config)
+    files = of_store(facts.config.store)
     addresses = [] if files is None else files.read().managers
     yield ", ".join(addresses) or "none: this host is no member of a 'plait cluster'"
     if closed := await _closed({each: each for each in addresses}, JOIN_PORT):
@@ -148,7 +143,7 @@ async def store(facts: Facts) -> Results:
     url = without_password(facts.config.store).partition("?")[0]
     if agentless.lacks_store(facts.config.store):
         raise Skipped(agentless.NO_STORE)
-    if isinstance(facts.cluster, StoreDenied) and member_files(facts.config):  # Every member may read.
+    if isinstance(facts.cluster, StoreDenied) and of_store(facts.config.store):  # Every member may read.
         yield Finding(faults.HOST_REMOVED())
         return
     if isinstance(facts.cluster, StoreUntrusted):
@@ -157,7 +152,7 @@ async def store(facts: Facts) -> Results:
     if isinstance(facts.cluster, Exception):
         port = split_url(url).netloc.rpartition(":")[2]
         fault = faults.STORE_SILENT(url=url, error=facts.cluster)
-        if files := member_files(facts.config):
+        if files := of_store(facts.config.store):
             is_own = etcd.service(files) == services.ETCD if files.is_manager else port == str(OWN_PORT)
             unit = "plait-etcd" if is_own else "etcd"
             fault = faults.ETCD_SILENT(url=url, error=facts.cluster, unit=unit)

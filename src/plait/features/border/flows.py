@@ -23,7 +23,6 @@ packets, and the border adds only ARP and ND.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.gateway_routes import FROM_OUTSIDE_MAC
@@ -60,7 +59,7 @@ from plait.flows.address_numbers import (
     ALL_NODES_MAC,
     ipv4_number,
     ipv6_number,
-    link_local_number,
+    link_local_address,
     mac_number,
     prefix_match,
 )
@@ -452,8 +451,3 @@ def foreign_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     priorities = route_priorities(span(foreign.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(foreign.prefix, "dst")}
     yield from ecmp_route_flows(priorities, destination, next_hop_actions, goto(Table.TRANSPORT))
-
-
-def link_local_address(mac: str) -> str:
-    """Return the IPv6 link-local address that is derived from a MAC (modified EUI-64)."""
-    return str(IPv6Address(link_local_number(mac_number(mac))))

@@ -15,10 +15,10 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
-from plait.features.border.flows import link_local_address, request_flood_actions
+from plait.features.border.flows import request_flood_actions
 from plait.features.border.model import ForeignNeighbour
 from plait.features.border.view import network_with_vni, probe_mac, stretching_routers
-from plait.flows.address_numbers import mac_number
+from plait.flows.address_numbers import link_local_address, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, ROUTER

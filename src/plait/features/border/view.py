@@ -113,14 +113,12 @@ def network_with_vni(view: View, vni: int) -> Network | None:
 
 def foreign_vteps(lens: Lens, segment: str) -> list[ForeignVtep]:
     """Return the foreign VTEPs of a network or router, sorted."""
-    members = sorted(lens.members(VTEPS, segment).items())
-    return [vtep for _, vtep in members if isinstance(vtep, ForeignVtep)]
+    return list(lens.sorted_members(ForeignVtep, Key(VTEPS, segment)))
 
 
 def foreign_holders(lens: Lens, network: str, address: str) -> list[ForeignMac]:
     """Return the machines that BGP announces with an address, sorted."""
-    members = sorted(lens.members(HOLDERS, f"{network}/{address}").items())
-    return [machine for _, machine in members if isinstance(machine, ForeignMac)]
+    return list(lens.sorted_members(ForeignMac, Key(HOLDERS, f"{network}/{address}")))
 
 
 def subnets_around(lens: Lens, router: str) -> list[Subnet]:

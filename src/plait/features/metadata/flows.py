@@ -9,14 +9,13 @@ metadata have none of these flows.
 """
 
 from collections.abc import Iterator
-from ipaddress import IPv6Address
 from typing import Any
 
 from plait.apps.host_services import aliases, from_services_flow, to_services_actions
 from plait.features.metadata.priorities import InHost, InResolve
 from plait.features.metadata.view import addresses
 from plait.flows.actions import responder_instructions
-from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
+from plait.flows.address_numbers import link_local_address, mac_number, prefix_match
 from plait.flows.alias import LINK_LOCAL_INDEX, alias_v6
 from plait.flows.flow import Flow
 from plait.flows.matches import request_for
@@ -75,6 +74,6 @@ def _link_local_alias(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple
     A guest uses that source address for requests to a link-local metadata address (RFC 6724, 5). Nothing is
     yielded if the endpoint has no IPv6 address, or if the link-local address is already among its addresses.
     """
-    link_local = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
+    link_local = link_local_address(endpoint.mac)
     if link_local not in endpoint.ips and any(":" in address for address in endpoint.ips):
         yield link_local, str(alias_v6(ofport, LINK_LOCAL_INDEX))

@@ -6,7 +6,6 @@ from plait.features import FeatureKey
 from plait.features.mirrors.model import MIRRORS_ON, Mirroring
 from plait.model.entities import Port
 from plait.model.underlay.collectors import Collector
-from plait.model.view.indexes import Members
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -19,7 +18,7 @@ _OF_SOURCE, _TO_TARGET = FeatureKey("mirrors of"), FeatureKey("mirrors to")
 
 def parts_of(lens: Lens, mirror: str) -> list[Mirroring]:
     """Return the parts of a mirror that this host knows, sorted."""
-    return _sorted(lens.members(MIRROR, mirror))
+    return list(lens.sorted_members(Mirroring, Key(MIRROR, mirror)))
 
 
 def mirrors_of(lens: Lens, id: str) -> list[Mirroring]:
@@ -27,7 +26,9 @@ def mirrors_of(lens: Lens, id: str) -> list[Mirroring]:
     port = lens.port(id)
     if port is None or not lens.members(MIRRORS_ON, port.network):
         return []
-    named = (each for source in (id, port.network) for each in _sorted(lens.members(_OF_SOURCE, source)))
+    named = (
+        each for of in (id, port.network) for each in lens.sorted_members(Mirroring, Key(_OF_SOURCE, of))
+    )
     here = (each for each in named if each.network == port.network and each.may_copy(port))
     return list({each.mirror: each for each in here}.values())
 
@@ -41,10 +42,6 @@ def has_source_here(view: View | Lens, mirroring: Mirroring) -> bool:
     """Return whether a port that is bound to this host may be a source."""
     here = view.members("ports of network", mirroring.network)
     return any(each.port in here if each.port else here for each in mirroring.sources)
-
-
-def _sorted(members: Members) -> list[Mirroring]:
-    return [each for _, each in sorted(members.items()) if isinstance(each, Mirroring)]
 
 
 def _sending(view: View) -> Iterator[Mirroring]:

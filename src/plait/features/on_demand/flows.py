@@ -20,7 +20,6 @@ connection. Open vSwitch 3.1 ignores the meter of a pausing action, so the flow 
 
 from collections.abc import Iterable, Iterator
 from functools import cache
-from ipaddress import IPv6Address
 
 from plait.apps.security_groups import remote_address_match
 from plait.apps.service_connections import client_vnis
@@ -35,7 +34,7 @@ from plait.features.on_demand.priorities import (
     InService,
 )
 from plait.flows.actions import tunnel_to
-from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
+from plait.flows.address_numbers import link_local_address, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ARP_REQUEST, IP_TYPES, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
@@ -163,7 +162,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or network is None:
         return
     macs = {endpoint.mac_of(address) for address in endpoint.ips if ":" in address}
-    link_locals = (str(IPv6Address(link_local_number(mac_number(mac)))) for mac in macs)
+    link_locals = (link_local_address(mac) for mac in macs)
     yield from (
         _skip_lookup_flow(*table_and_match)
         for table_and_match in _remote_address_matches(lens, network, (*endpoint.ips, *link_locals))

@@ -16,6 +16,7 @@ from plait.model.cluster.grants import Confinement
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.routing.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.routing.routers import Peering, Router, RouterInterface
+from plait.model.routing.topology import span
 from plait.model.security.openings import OwnAddresses
 from plait.model.security.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
@@ -124,6 +125,14 @@ class Stored:
         """Treat an address as one that a port's endpoint has chosen."""
         for each in [each for each in self.claims if each.port == port.id and address not in each.ips]:
             self.announce([replace(each, ips=(*each.ips, address), learned=(*each.learned, address))])
+
+    def subnets_of(self, network: str) -> list[Subnet]:
+        return [subnet for subnet in self.subnets.values() if subnet.network == network]
+
+    def subnet_with(self, network: str, address: str) -> Subnet | None:
+        """Return the subnet of a network that contains an address."""
+        subnets = self.subnets_of(network)
+        return next((subnet for subnet in subnets if span(subnet.prefix).covers(span(address))), None)
 
     def below(self, prefix: str) -> dict[str, bytes]:
         """Return the records below a prefix of one object, by their keys without it."""

@@ -18,7 +18,7 @@ HOST_FOLDER = "/etc/openvswitch/plait"
 """A host's key, its certificates, and the script that undoes its joining."""
 WITHOUT_WATCH = "without-watch"
 """Among the abilities of a host that lacks the only reach plane of hosts without an agent."""
-_UNDERLAY_MTUS = range(1280, 65536)
+_UNDERLAY_MTUS = 1280, 65535
 
 _LACKS = (
     "health checks (its backends count as alive)",
@@ -69,9 +69,7 @@ class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "host")
         checks.address(self.underlay_address, "underlay address")
         checks.device(self.bridge)
-        if self.underlay_mtu_bytes not in _UNDERLAY_MTUS:
-            way_out = f"choose {_UNDERLAY_MTUS[0]} to {_UNDERLAY_MTUS[-1]} bytes"
-            raise Invalid(f"underlay MTU {self.underlay_mtu_bytes} is out of range", way_out)
+        checks.in_range(self.underlay_mtu_bytes, *_UNDERLAY_MTUS, "underlay MTU", " bytes")
         if self.datapath not in DATAPATHS:
             raise Invalid(f"datapath {self.datapath!r} is unknown", f"choose {' or '.join(DATAPATHS)}")
 

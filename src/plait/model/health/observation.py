@@ -217,8 +217,7 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
 
     def __post_init__(self) -> None:
         checks.name(self.id, "observation id")
-        if not 0 <= self.number < MAX_OBSERVATIONS:
-            raise Invalid(f"observation {self.number} is out of range", f"choose 0 to {MAX_OBSERVATIONS - 1}")
+        checks.in_range(self.number, 0, MAX_OBSERVATIONS - 1, "observation")
         if self.interval_s < MIN_INTERVAL_S or not 0 <= self.samples <= MAX_SAMPLES:
             raise Invalid(f"{self.samples} samples in {self.interval_s} s are more than a host reports")
 

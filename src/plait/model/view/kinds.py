@@ -151,10 +151,6 @@ def _of_network(network: Network) -> Iterator[Key]:
         yield Key("vrf", network.vrf)
 
 
-def _of_asking(asking: OnDemandNetwork) -> Iterator[Key]:
-    yield Key("asked networks", "")
-
-
 def _of_interface(interface: RouterInterface) -> Iterator[Key]:
     yield Key("interfaces", interface.router)
     yield Key("interfaces of network", interface.network)
@@ -276,7 +272,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     TunnelSenders: ViewKind("tunnel senders", "tunnel-senders", is_own=True),
     Throttle: ViewKind("restraint", "restraint", is_own=True),
     ContainerDns: ViewKind("container", "container-dns", _by("containers of namespace", "namespace")),
-    OnDemandNetwork: ViewKind("asking", "asking", _of_asking),
+    OnDemandNetwork: ViewKind("asking", "asking", lambda _: (Key("asked networks", ""),)),
     Arrival: ViewKind("arrival", sets=lambda _: (Key("arrivals", ""),)),
     Observed: ViewKind("observed"),
     # The state of the switch, which is always read again.

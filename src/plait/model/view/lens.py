@@ -96,6 +96,11 @@ class Lens:
         self.reads.add(Key(kind, id))
         return self._view.members(kind, id)
 
+    def sorted_members(self, record: type[R], key: Key) -> tuple[R, ...]:
+        """The members of a set, sorted by id."""
+        self.reads.add(key)
+        return tuple(each for _, each in sorted(self._view.members(*key).items()) if isinstance(each, record))
+
     def number(self, space: str, owner: str) -> int | None:
         """The number of an owner (see `Number`); None until it has one."""
         self.reads.add(_common_key("number", id := f"{space}/{owner}"))
@@ -191,7 +196,7 @@ class Lens:
         if port is None or port.tenant is not None:
             return ()
         if port.stack is not None:
-            ports = self._sorted(Port, Key("ports of namespace", port.stack))
+            ports = self.sorted_members(Port, Key("ports of namespace", port.stack))
         else:
             ports = self._ports_of_machine(id)
         return tuple(other for other in ports if other.id != id and other.tenant is None)
@@ -211,7 +216,7 @@ class Lens:
 
     def subnets(self, network: str) -> tuple[Subnet, ...]:
         """The subnets of a network, sorted by id."""
-        return self._sorted(Subnet, Key("subnets", network))
+        return self.sorted_members(Subnet, Key("subnets", network))
 
     def tunnel(self, transport: Transport) -> int | None:
         """The switch's tunnel port for this transport, at this host's own UDP port."""
@@ -354,7 +359,7 @@ class Lens:
 
     def vrf(self, name: str) -> tuple[Network, ...]:
         """The networks of a VRF, sorted by id."""
-        return self._sorted(Network, Key("vrf", name))
+        return self.sorted_members(Network, Key("vrf", name))
 
     # -- policy
 
@@ -392,11 +397,11 @@ class Lens:
 
     def slot(self, id: str) -> tuple[Rule, ...]:
         """The rules that match a piece of traffic (`Slot.id`), sorted."""
-        return self._sorted(Rule, Key("slot", id))
+        return self.sorted_members(Rule, Key("slot", id))
 
     def twins(self, slot: str, rule: Rule) -> tuple[Rule, ...]:
         """Return the rules with the same slot and remote side as `rule`, and `rule` itself; sorted."""
-        return self._sorted(Rule, twins(slot, rule))
+        return self.sorted_members(Rule, twins(slot, rule))
 
     def uses(self, remote: str) -> tuple[tuple[int, int], ...]:
         """(rank, conjunction id) for each rank whose rules refer to a security or address group, sorted."""
@@ -432,15 +437,15 @@ class Lens:
 
     def backends(self, service: str) -> tuple[Backend, ...]:
         """The backends of a service, sorted by key."""
-        return self._sorted(Backend, Key("backends", service))
+        return self.sorted_members(Backend, Key("backends", service))
 
     def backends_at(self, key: str) -> tuple[Backend, ...]:
         """The backends of all services that are this port, or these addresses (`Backend.at`); sorted."""
-        return self._sorted(Backend, Key("backends of port", key))
+        return self.sorted_members(Backend, Key("backends of port", key))
 
     def backends_with(self, address: str) -> tuple[Backend, ...]:
         """The backends by address of all services that have this address, sorted."""
-        return self._sorted(Backend, Key("backends at address", address))
+        return self.sorted_members(Backend, Key("backends at address", address))
 
     def backend_health(self, service: str, port: str) -> BackendHealth | None:
         """The health of a backend, if its host has reported it."""
@@ -465,7 +470,7 @@ class Lens:
 
     def external_networks(self) -> tuple[Network, ...]:
         """The physical networks that this host knows, sorted by id."""
-        return self._sorted(Network, Key("external networks", ""))
+        return self.sorted_members(Network, Key("external networks", ""))
 
     def uplink(self, network: Network) -> int | None:
         """The switch's uplink port to a physical network; None if this host has no uplink to it."""
@@ -474,7 +479,7 @@ class Lens:
 
     def gateways_to(self, network: str) -> tuple[Router, ...]:
         """The routers whose gateway is on that external network, sorted by id."""
-        return self._sorted(Router, Key("gateways to", network))
+        return self.sorted_members(Router, Key("gateways to", network))
 
     def exit(self, network: str) -> HostSnatAddresses | None:
         """This host's SNAT addresses on an external network."""
@@ -591,11 +596,6 @@ class Lens:
     def _tunnels(self) -> Tunnels:
         self.reads.add(Key("tunnels", ""))
         return self._view.get(Tunnels, "") or Tunnels()
-
-    def _sorted(self, record: type[R], key: Key) -> tuple[R, ...]:
-        """Return the members of a set, sorted by id."""
-        self.reads.add(key)
-        return tuple(each for _, each in sorted(self._view.members(*key).items()) if isinstance(each, record))
 
     def _vni(self, network: str) -> int | None:
         found = self.network(network)

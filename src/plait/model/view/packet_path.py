@@ -12,7 +12,7 @@ from plait.model.checks import ip
 from plait.model.entities import Network, Port, Subnet
 from plait.model.networks.flooding import is_switch_port
 from plait.model.routing.routers import Router, RouterInterface, StaticRoute
-from plait.model.routing.topology import Hop, Route, Topology, span
+from plait.model.routing.topology import Route, Topology, span
 from plait.model.view.records import RemotePrefix
 
 _NOT_ROUTED = ("169.254.0.0/16", "224.0.0.0/4", "fe80::/10", "ff00::/8")
@@ -57,6 +57,10 @@ def no_router_on(network: Network) -> tuple[str, str]:
         f"network {network.name!r} is internal, so no router can be on it",
         f"'plait network set {network.name} --no-internal' allows routers on it",
     )
+
+
+def disabled_network(network: Network) -> str:
+    return f"network {network.name!r} is disabled: 'plait network set {network.name} --enabled' enables it"
 
 
 def disabled_router(router: Router) -> str:
@@ -185,7 +189,9 @@ def way(
     if route.out_by is not None:
         return PacketPath(router=topology.routers[route.out_by], route=route, is_outside=True)
     hops = tuple(
-        (hop.interface.network, hop.address or target) for hop in route.hops if _is_known(hop, networks)
+        (hop.interface.network, hop.address or target)
+        for hop in route.hops
+        if hop.interface.network in networks
     )
     if not hops:
         reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
@@ -260,10 +266,6 @@ def outward_prefixes(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]
     external = _external_subnets(router, subnets)
     yield from ("0.0.0.0/0", "::/0", *(each.prefix for each in external))
     yield from (each.destination for each in external_routes(router, external))
-
-
-def _is_known(hop: Hop, networks: Mapping[str, Network]) -> bool:
-    return hop.interface.network in networks
 
 
 def _unrouted(router: Router, problem: str, explanation: str) -> PacketPath:
