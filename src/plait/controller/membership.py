@@ -29,6 +29,7 @@ from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.cluster.pool import AgentlessHost, Controller
 from plait.model.codec import encode
 from plait.runtime.retry import Retry
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import (
     MAX_COMMIT_OPS,
@@ -117,9 +118,7 @@ class Membership:
     async def _settle_changes(self) -> None:
         while True:
             due_at = min(filter(None, self._dead_at.values()), default=None)
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(due_at):
-                    await self._wake.wait()
+            await wait_at_most(self._wake, due_at and due_at - asyncio.get_running_loop().time())
             async for retry in Retry():
                 self._wake.clear()
                 try:

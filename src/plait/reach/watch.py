@@ -40,7 +40,7 @@ from plait.store.api import (
     StoreDenied,
     StoreError,
 )
-from plait.store.reads import portions
+from plait.store.reads import portions, read_all
 
 _ENDPOINTS_PER_COMMIT = MAX_COMMIT_OPS // 2
 _ATTEMPTS = 5
@@ -80,13 +80,9 @@ class WatchReach:
         self._retry = retry
         self._refusals = refusals or Refusals()
         self._living = living or partial(living_hosts, store, refusals=self._refusals)
-        self._problem: str | None = None
-        self._layout: _Layout = _by_network
-
-    @property
-    def problem(self) -> str | None:
+        self.problem: str | None = None
         """The reason why no new events arrive at present; None while all is well."""
-        return self._problem
+        self._layout: _Layout = _by_network
 
     async def run(self) -> None:
         """Return at once, because the store does the work."""
@@ -117,10 +113,9 @@ class WatchReach:
             index = await self._store.snapshot(prefix)
             own = {_place(key.removeprefix(prefix)): item for key, item in index.items.items()}
             found = {place: self._decode(place, item) for place, item in own.items() if item.value}
-            for chunk in portions([place for place in own if place not in found], MAX_COMMIT_OPS):
-                named = {place: keys.reach(*place, self.host) for place in chunk}
-                items = (await self._store.get(list(named.values()))).items
-                found.update((place, self._decode(place, items.get(key))) for place, key in named.items())
+            named = {place: keys.reach(*place, self.host) for place in own if place not in found}
+            items = await read_all(self._store, named.values())
+            found.update((place, self._decode(place, items.get(key))) for place, key in named.items())
         return found
 
     async def events(self, interest: Interest) -> AsyncGenerator[ReachEvent, None]:
@@ -128,17 +123,17 @@ class WatchReach:
         listener = WatchEvents(self._store, self.host, retry=self._retry, refusals=self._refusals)
         async with aclosing(listener.events(self._living(), interest)) as events:
             async for event in events:
-                self._problem = listener.problem
+                self.problem = listener.problem
                 if event is not None:
                     yield event
                 elif not self._is_alone:
-                    yield Outage(is_over=self._problem is None)
+                    yield Outage(is_over=self.problem is None)
         raise ReachUnavailable("the store was closed: open it again and ask again")
 
     def _refuse_in_outage(self) -> None:
         """Fail at once, because the next changes on the other planes would wait for the store's timeout."""
-        if not self._is_alone and self._problem is not None:
-            raise ReachUnavailable(f"endpoints can't be written to the store: {self._problem}")
+        if not self._is_alone and self.problem is not None:
+            raise ReachUnavailable(f"endpoints can't be written to the store: {self.problem}")
 
     async def _within_rights(self, write: Callable[[_Layout], Awaitable[None]]) -> None:
         """Write by the layout that the store permits; a host's rights may shrink while its agent runs."""

@@ -55,7 +55,7 @@ class WatchEvents:
         self, hosts: AsyncGenerator[HostEvent, None], interest: Interest
     ) -> AsyncGenerator[ReachEvent | None, None]:
         """Yield events in the networks of `interest`; None when `problem` changed. Ends with the store."""
-        self._joined.set_apart(interest.confined)
+        self._joined.records.set_apart(interest.confined)
         try:
             self._start(_HOSTS, hosts)
             changes = asyncio.create_task(self._carry("interest", interest.changes()))
@@ -77,14 +77,9 @@ class WatchEvents:
 
     def _take(self, source: str, event: Followed | HostEvent) -> Iterable[ReachEvent | None]:
         match event:
-            case Unavailable(reason):
-                if source == _HOSTS:
-                    self.problem = reason
-                    return [None]
-            case Available():
-                if source == _HOSTS:
-                    self.problem = None
-                    return [None]
+            case Unavailable() | Available() if source == _HOSTS:
+                self.problem = event.reason if isinstance(event, Unavailable) else None
+                return [None]
             case HostUp() | HostDown() | HostsKnown():
                 return self._joined.take_host(event)
             case Full() | Changes():
@@ -134,22 +129,18 @@ class Joined:
     def __init__(self, host: str, refusals: Refusals) -> None:
         self.refusals = refusals
         self._host = host
-        self._records = Records()
+        self.records = Records()
         # This host counts itself as alive, whether the store has its record or not.
-        self._records.host_up(host)
+        self.records.host_up(host)
         self._hosts_known = False
         self._complete: set[str] = set()
-
-    def set_apart(self, confined: frozenset[str]) -> None:
-        """Name the confined hosts, before the first record."""
-        self._records.set_apart(confined)
 
     def take_host(self, event: HostUp | HostDown | HostsKnown) -> list[ReachEvent]:
         match event:
             case HostUp(record):
-                return [*self._records.host_up(record.name)]
+                return [*self.records.host_up(record.name)]
             case HostDown(name):
-                return [*self._records.host_down(name)] if name != self._host else []
+                return [*self.records.host_down(name)] if name != self._host else []
             case HostsKnown():
                 self._hosts_known = True
                 return [InSync(network) for network in sorted(self._complete)]
@@ -173,7 +164,7 @@ class Joined:
                     yield from self._change(network, change.key, change.value)
 
     def forget(self, network: str) -> None:
-        self._records.forget(network)
+        self.records.forget(network)
         self.refusals.forget_all(keys.reach.prefix(network))
         self._complete.discard(network)
 
@@ -182,8 +173,8 @@ class Joined:
         endpoint = endpoint_at(key, value, self.refusals)
         # An unreadable record replaces the previous one: treat it as withdrawn.
         if endpoint is None:
-            return [*self._records.remove(network, port, host)]
-        return [*self._records.put(endpoint)]
+            return [*self.records.remove(network, port, host)]
+        return [*self.records.put(endpoint)]
 
 
 def endpoint_at(key: str, value: bytes | None, refusals: Refusals) -> Endpoint | None:

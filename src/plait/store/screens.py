@@ -5,6 +5,7 @@ Rule 2: a key without a screen counts for nothing. A feature declares its screen
 """
 
 from contextlib import suppress
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -21,6 +22,7 @@ from plait.store import keys
 from plait.store.identity import HeldHost
 from plait.store.kinds import Screen, kind_at, screen_of, whole_record
 
+_Own = TypeVar("_Own", HeldHost, PortStatus)
 _MOST_TESTED, _LONGEST_LABEL = 16, 128
 """Other hosts add the labels that a host asks for to their own reports, whose size is limited."""
 
@@ -48,12 +50,8 @@ def _health(health: Health, confinement: Confinement) -> Health | None:
     return replace(health, problems=problems, notices=notices)
 
 
-def _held(held: HeldHost, confinement: Confinement) -> HeldHost | None:
-    return held if held.host == confinement.host else None
-
-
-def _port_status(status: PortStatus, confinement: Confinement) -> PortStatus | None:
-    return status if status.host == confinement.host else None
+def _if_own(record: _Own, confinement: Confinement) -> _Own | None:
+    return record if record.host == confinement.host else None
 
 
 def _traefik(report: TraefikReport, confinement: Confinement) -> TraefikReport:
@@ -110,8 +108,8 @@ def _observed(value: bytes, confinement: Confinement) -> bytes:
 _OF_CORE: dict[str, Screen] = {
     keys.host.pattern: screen_of(LiveHost, _live_host),
     keys.health.pattern: screen_of(Health, _health),
-    keys.held.pattern: screen_of(HeldHost, _held),
-    keys.status.pattern: screen_of(PortStatus, _port_status),
+    keys.held.pattern: screen_of(HeldHost, _if_own),
+    keys.status.pattern: screen_of(PortStatus, _if_own),
     keys.traefik.pattern: screen_of(TraefikReport, _traefik),
     keys.container.pattern: screen_of(ContainerRecord, _container),
     keys.label_needs.pattern: screen_of(LabelReport, _label_needs),

@@ -78,9 +78,6 @@ class _Transaction(Store):
                 self._keys |= {key: found.items.get(key) for key in unknown}
         return Snapshot(self._revision, {key: item for key in keys if (item := self._item(key))})
 
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
-
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         async with self._reading:
             if unknown := [prefix for prefix in prefixes if self._covering(prefix) is None]:

@@ -477,10 +477,8 @@ class ViewLoader:
         """Return the router interfaces on a network; until the network is read, those in the view."""
         if (source := self.get(NetworkSource, network)) is not None and source.is_read:
             return source.places.values()
-        members = self.view.members("interfaces of network", network).values()
-        return [
-            RouterAddress(each.router, each.address) for each in members if isinstance(each, RouterInterface)
-        ]
+        interfaces = self.view.members_of(RouterInterface, "interfaces of network", network)
+        return [RouterAddress(each.router, each.address) for each in interfaces]
 
     def on_network(self, network: str, folder: str, known: KeyKind) -> Iterable[str]:
         """Return the ids in a folder of a network's index; until it is read, the view's set `known`."""

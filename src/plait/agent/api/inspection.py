@@ -21,7 +21,7 @@ from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.networks.qos import TrafficDirection
 from plait.model.security.policy import Rule
 from plait.model.view.metering import of_port
-from plait.model.view.records import Attachment, Key, Number, PeerStates, ResolvedEndpoint
+from plait.model.view.records import Attachment, Key, PeerStates, ResolvedEndpoint
 from plait.model.view.view import METER
 from plait.net.ovs.appctl import AppctlError, appctl
 from plait.net.ovs.openflow import OpenFlowConnection
@@ -298,10 +298,7 @@ async def dropped(
         flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
         denied = sum(flow.n_packets for flow in flows if denies(flow))
     owners = {of_port(endpoint.id, direction) for direction in TrafficDirection}
-    metered = (
-        number for number in engine.view.members("numbers", METER).values() if isinstance(number, Number)
-    )
-    numbers = {number.number for number in metered if number.owner in owners}
+    numbers = {number.number for number in engine.view.numbers(METER) if number.owner in owners}
     meters = await connection.dump_meter_stats()
     return {
         **await dropped_at(connection, ofport),

@@ -56,13 +56,10 @@ def other_ports(view: View) -> Iterator[Records]:
 
 
 def _port_of(endpoint: Endpoint, name: str, network: Network, view: View) -> Port:
-    subnets = [
-        subnet for subnet in view.members("subnets", network.id).values() if isinstance(subnet, Subnet)
-    ]
     addresses = (
         FixedAddress(subnet.id, ip)
         for ip in endpoint.fixed_ips
-        for subnet in subnets
+        for subnet in view.members_of(Subnet, "subnets", network.id)
         if span(subnet.prefix).covers(span(ip))
     )
     return Port(

@@ -74,7 +74,7 @@ EPOCH_TTL_S = 3600
 """The key expires after this time, so that none is left behind. A still later commit would be applied."""
 
 
-class KnownStore:
+class KnownStore(Store):
     """The store contract over `store`, for the agent of `host`. It fails all calls to an unknown store.
 
     `known` is the identity in the state cache (None: it names no store). `needed_keys` returns the keys of
@@ -161,9 +161,6 @@ class KnownStore:
             self.closed.set()
 
     # -- the store contract
-
-    async def snapshot(self, prefix: str) -> Snapshot:
-        return (await self.snapshots([prefix]))[0]
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         await self._known_identity()

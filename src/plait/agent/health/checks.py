@@ -12,7 +12,6 @@ host's switch was restarted, or because the namespace that checks come from was 
 import asyncio
 import random
 from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
-from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
 from typing import Any, NamedTuple
@@ -42,6 +41,7 @@ from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.protocols.health import Course, Finding
+from plait.runtime.tasks import wait_at_most
 from plait.store import keys
 from plait.store.api import Delete, Item, Put, Store, Write
 from plait.store.reads import readable, reported
@@ -176,10 +176,8 @@ class HealthChecks(Part):
 
     async def _wait_until_due(self) -> None:
         """Wait until the next check is due, or something has changed."""
-        until = self._queue[0][0] if self._queue and self._under_way < AT_ONCE else None
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(until):
-                await self._wake.wait()
+        may_begin = self._queue and self._under_way < AT_ONCE
+        await wait_at_most(self._wake, self._queue[0][0] - self._clock() if may_begin else None)
 
     async def _start_due_checks(self, group: asyncio.TaskGroup) -> None:
         due = list(self._due(self._clock()))
@@ -336,7 +334,8 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
                 self.correct(id)
 
     def _depends_on(self, id: str) -> "_Keys":
-        return _Keys.of(id, self._engine.view.host)
+        (service, _, port), host = id.partition("/"), self._engine.view.host
+        return _Keys(keys.backend_health(service, port), keys.backend(service, port), keys.bound(host, port))
 
     def _due(self, id: str, record: BackendHealth | None, found: Mapping[str, Item]) -> Write | None:
         verdict_keys = self._depends_on(id)
@@ -365,11 +364,6 @@ class _Keys(NamedTuple):
     health: str
     backend: str
     bound: str
-
-    @classmethod
-    def of(cls, id: str, host: str) -> "_Keys":
-        service, _, port = id.partition("/")
-        return cls(keys.backend_health(service, port), keys.backend(service, port), keys.bound(host, port))
 
 
 def _is_address(item: Item) -> bool:

@@ -24,7 +24,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
-from plait.agent.punts.uplink_announcements import uplink_to
+from plait.agent.punts.uplink_announcements import address_owners, uplink_to
 from plait.agent.switch.access import SwitchLink
 from plait.apps.floating_ips import local_floating_ip, shared_floating_network
 from plait.apps.floating_relay import relayed_floating_ip
@@ -32,8 +32,6 @@ from plait.flows.punt import Punt
 from plait.model.entities import Network
 from plait.model.networks.addresses import mac_of
 from plait.model.routing import host_uplink
-from plait.model.routing.external import FloatingAddress, HostSnatAddresses
-from plait.model.routing.routers import Router
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, WithheldAddress
@@ -118,8 +116,7 @@ class AddressConflicts(Part):
                 freed.append(Change(WithheldAddress, withheld.id, None))
                 if withheld.holder is not None:
                     log.info("address is free again", **where._asdict())
-        if freed:
-            self._engine.change(freed)
+        self._engine.change(freed)
         for frame, uplink in probes:
             await self._switch.put_out(frame, output(uplink))
 
@@ -131,13 +128,7 @@ class AddressConflicts(Part):
 
     def _read_all_owners(self) -> None:
         view = self._engine.view
-        owners = [
-            *(Key("exit", snat.id) for snat in view.all(HostSnatAddresses)),
-            *(Key("floating", floating.id) for floating in view.all(FloatingAddress)),
-            *(Key("router", router.id) for router in view.all(Router)),
-            *(Key("station", attachment.port) for attachment in view.all(Attachment)),
-        ]
-        self._refresh_owners(owners)
+        self._refresh_owners(address_owners(view))
         self._has_begun = True
         unused = []
         for withheld in view.all(WithheldAddress):
@@ -145,8 +136,7 @@ class AddressConflicts(Part):
                 unused.append(Change(WithheldAddress, withheld.id, None))
             elif withheld.holder is not None:
                 self._probes.conflict(where, monotonic())
-        if unused:
-            self._engine.change(unused)
+        self._engine.change(unused)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if not self._has_begun:

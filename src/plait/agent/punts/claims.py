@@ -90,8 +90,7 @@ class Claims:
                 ended = {address for address in self._claimed(key.id) if not _may_have(port, address, None)}
                 if ended:
                     lost.setdefault(key.id, set()).update(ended)
-        if lost:
-            self._engine.change([self._change_without(loser, addresses) for loser, addresses in lost.items()])
+        self._engine.change([self._change_without(loser, addresses) for loser, addresses in lost.items()])
 
     def _addresses_lost_to(self, rival: str) -> list[tuple[str, str]]:
         """(own port, address) that an endpoint of another host was announced with after the port was."""

@@ -121,14 +121,8 @@ class EndpointAnnouncements(Part):
         if holder is None or address not in holder.macs:
             return
         frame = encode_announcement(Announcement(holder.macs[address], address))
-        neighbours = view.members("plugged in", holder.network).values()
-        ofports = [
-            neighbour.ofport
-            for neighbour in neighbours
-            if isinstance(neighbour, ResolvedEndpoint)
-            and neighbour.ofport is not None
-            and neighbour.id != owner.id
-        ]
+        neighbours = view.members_of(ResolvedEndpoint, "plugged in", holder.network)
+        ofports = [each.ofport for each in neighbours if each.ofport is not None and each.id != owner.id]
         for actions in outputs(ofports):
             await self._send(frame, actions)
 

@@ -45,7 +45,7 @@ def answer_with(view: View, error: IcmpError, punted: Punted) -> bytes | Onward 
     if came_from_outside(view, punted.ofport):
         return error_to_outside(view, error, punted)
     if error is IcmpError.NO_PORT and not punted.router:
-        return _from_service(punted)
+        return error_from_destination(error, punted.frame)
     punted = as_sent(view, punted)
     if error is not IcmpError.TOO_BIG:
         return _from_gateway(view, error, punted, 0)
@@ -87,10 +87,6 @@ def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) 
         return frame
     # An error to a router on another host is routed like any packet.
     return Onward(frame, ROUTER.set(punted.router) + resubmit(Table.ROUTE))
-
-
-def _from_service(punted: Punted) -> bytes | None:
-    return error_from_destination(IcmpError.NO_PORT, punted.frame)
 
 
 def _gateway_interface(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:

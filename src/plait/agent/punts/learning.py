@@ -88,11 +88,8 @@ class Learning(Part):
     async def run(self) -> None:
         """Restore learned addresses from this host's own records, because it may have lost its last view."""
         await self._engine.gate.opened()
-        recalled = [
-            change for port in self._engine.view.all(Port) for change in self._migrated_addresses(port.id)
-        ]
-        if recalled:
-            self._engine.change(recalled)
+        ports = self._engine.view.all(Port)
+        self._engine.change(change for port in ports for change in self._migrated_addresses(port.id))
 
     def probed(self, punted: Punted) -> bytes | None:
         """Learn the address of a probe for duplicates that found none (RFC 4862, 5.4).
@@ -212,9 +209,7 @@ class Learning(Part):
         ended = (
             _change(port, _without(self._learned_at(port), addresses)) for port, addresses in lost.items()
         )
-        changes = [*moved, *ended]
-        if changes:
-            self._engine.change(changes)
+        self._engine.change([*moved, *ended])
 
     def _migrated_addresses(self, id: str) -> Iterator[Change]:
         """Yield the addresses in a port's last record, if none are known here."""
@@ -302,10 +297,8 @@ class Learning(Part):
         network = self._engine.view.get(Network, port.network)
         if network is None or self._engine.behind:
             return True
-        for id, other in self._engine.view.members("ports of network", network.id).items():
-            is_owner = (
-                isinstance(other, Port) and id != port.id and (address in other.ips or mac == other.mac)
-            )
+        for other in self._engine.view.members_of(Port, "ports of network", network.id):
+            is_owner = other.id != port.id and (address in other.ips or mac == other.mac)
             if is_owner and not self._is_earlier(port, address):
                 return True
         flows = self._engine.compiler.flows
@@ -339,8 +332,7 @@ class Learning(Part):
         )
 
     def _subnets(self, port: Port) -> list[Subnet]:
-        members = self._engine.view.members("subnets", port.network).values()
-        return [subnet for subnet in members if isinstance(subnet, Subnet)]
+        return list(self._engine.view.members_of(Subnet, "subnets", port.network))
 
     def _learned_at(self, port: str) -> _Addresses:
         learned = self._engine.view.get(LearnedAddresses, port)

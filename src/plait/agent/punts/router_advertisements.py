@@ -88,13 +88,10 @@ class RouterAdvertisements(ConnectionPart):
                 case "station":
                     attachment = self._engine.view.get(Attachment, key.id)
                     if attachment is not None:
-                        self._answer_soon(attachment.ofport)
+                        self._solicitors.setdefault(attachment.ofport, None)
+                        self._wake.set()
         if self._touched:
             self._wake.set()
-
-    def _answer_soon(self, ofport: int) -> None:
-        self._solicitors.setdefault(ofport, None)
-        self._wake.set()
 
     async def _answer_solicitations(self) -> None:
         solicitors, self._solicitors = self._solicitors, {}
@@ -160,11 +157,8 @@ class RouterAdvertisements(ConnectionPart):
         """The switch's ports of own endpoints that speak IPv6, by the subnets of their addresses."""
         audiences: dict[Own, list[int]] = {}
         view = self._engine.view
-        for id, endpoint in view.members("plugged in", network).items():
-            port, ofport = (
-                view.get(Port, id),
-                endpoint.ofport if isinstance(endpoint, ResolvedEndpoint) else None,
-            )
+        for endpoint in view.members_of(ResolvedEndpoint, "plugged in", network):
+            port, ofport = view.get(Port, endpoint.id), endpoint.ofport
             if port is not None and ofport is not None and (subnets := _ipv6_subnets_of(port)):
                 audiences.setdefault(subnets, []).append(ofport)
         return audiences

@@ -53,10 +53,7 @@ class ScreenedPackets(Part):
     async def run(self) -> None:
         """Run for ever."""
         while True:
-            if self._reported:
-                await wait_at_most(self._wake, REPORTED_S / 10)
-            else:
-                await self._wake.wait()
+            await wait_at_most(self._wake, REPORTED_S / 10 if self._reported else None)
             self._wake.clear()
             suspects, self._suspects = self._suspects, {}
             await asyncio.sleep(SETTLE_S)

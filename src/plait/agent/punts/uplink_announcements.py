@@ -83,11 +83,7 @@ class UplinkAnnouncements(Part):
     async def run(self) -> None:
         """Run for ever."""
         await self._ready()
-        view = self._engine.view
-        self._dirty.update((Key("exit", snat.id), None) for snat in view.all(HostSnatAddresses))
-        self._dirty.update((Key("floating", floating.id), None) for floating in view.all(FloatingAddress))
-        self._dirty.update((Key("router", router.id), None) for router in view.all(Router))
-        self._dirty.update((Key("station", attachment.port), None) for attachment in view.all(Attachment))
+        self._dirty |= dict.fromkeys(address_owners(self._engine.view))
         while True:
             self._wake.clear()
             await self._announce_new()
@@ -146,6 +142,14 @@ class UplinkAnnouncements(Part):
             count += 1
             if count % PORTION == 0:
                 await asyncio.sleep(0)
+
+
+def address_owners(view: View) -> Iterator[Key]:
+    """Yield the keys of all that may have an address on an external network here."""
+    yield from (Key("exit", snat.id) for snat in view.all(HostSnatAddresses))
+    yield from (Key("floating", floating.id) for floating in view.all(FloatingAddress))
+    yield from (Key("router", router.id) for router in view.all(Router))
+    yield from (Key("station", attachment.port) for attachment in view.all(Attachment))
 
 
 def uplink_to(view: View, network: str) -> int | None:

@@ -132,8 +132,8 @@ class UplinkNeighbours(Part):
         view = self._engine.view
         for router in view.all(Router):
             if router.gateway is not None and view.host in router.gateway.hosts:
-                for subnet in view.members("subnets", router.gateway.network).values():
-                    if isinstance(subnet, Subnet) and subnet.gateway is not None:
+                for subnet in view.members_of(Subnet, "subnets", router.gateway.network):
+                    if subnet.gateway is not None:
                         yield Where(subnet.network, subnet.gateway)
 
     def _forget_unreachable(self) -> None:
@@ -161,8 +161,7 @@ class UplinkNeighbours(Part):
                 case Forgotten(where):
                     log.info("external neighbour removed", network=where.network, address=where.address)
                     changes.append(Change(Neighbour, f"{where.network}/{where.address}", None))
-        if changes:
-            self._engine.change(changes)
+        self._engine.change(changes)
         for count, action in enumerate(output):
             if count % PORTION == PORTION - 1:
                 await asyncio.sleep(0)
@@ -230,15 +229,14 @@ class UplinkNeighbours(Part):
 
     def _router_address(self, network: str, mac: str, version: int) -> Sender | None:
         """The address of the router that has a MAC on an external network."""
-        routers = self._engine.view.members("gateways to", network).values()
-        gateways = (router.gateway for router in routers if isinstance(router, Router) and router.gateway)
+        routers = self._engine.view.members_of(Router, "gateways to", network)
+        gateways = (router.gateway for router in routers if router.gateway)
         address = next((gateway.address(version) for gateway in gateways if gateway.mac == mac), None)
         return None if address is None else Sender(mac, address)
 
     def _is_on_link(self, network: str, address: IPv4Address | IPv6Address) -> bool:
         """Whether an address is in a subnet there, or the gateway of one, which may lie outside."""
-        members = self._engine.view.members("subnets", network).values()
-        subnets = [subnet for subnet in members if isinstance(subnet, Subnet)]
+        subnets = self._engine.view.members_of(Subnet, "subnets", network)
         return any(
             address in ip_network(subnet.prefix) or str(address) == subnet.gateway for subnet in subnets
         )

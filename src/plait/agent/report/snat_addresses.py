@@ -156,8 +156,8 @@ class SnatAddresses(Part):
         for network in sorted(view.all(Network), key=lambda network: network.id):
             if uplinks is None or uplinks.to(network) is None:
                 continue
-            routers = view.members("gateways to", network.id).values()
-            gateways = [router.gateway for router in routers if isinstance(router, Router) and router.gateway]
+            routers = view.members_of(Router, "gateways to", network.id)
+            gateways = [router.gateway for router in routers if router.gateway]
             is_translating = any(gateway.snat and not gateway.hosts for gateway in gateways)
             if network.id in published or is_translating or is_host_uplink(network):
                 yield network.id, VERSIONS

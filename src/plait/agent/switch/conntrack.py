@@ -25,6 +25,7 @@ from plait.net.ovs.appctl import USERSPACE_DATAPATH, AppctlError, appctl, revali
 from plait.net.ovs.openflow import OpenFlowConnection
 from plait.net.ovs.vswitch.types import KERNEL
 from plait.net.transport.stream import Unreachable
+from plait.store.reads import portions
 from plait.wire.openflow.batch import ModError
 from plait.wire.openflow.mods import FlushConnections
 
@@ -122,12 +123,9 @@ async def _delete_in_switch(connection: OpenFlowConnection, gone: Gone) -> Seque
     clock, refused = asyncio.get_running_loop().time, list[ModError]()
     for _ in range(PASSES):
         refused.clear()
-        flushes = list(gone())
-        for at in range(0, len(flushes), PORTION):
+        for flushes in portions(list(gone()), PORTION):
             still = gone()
             began = clock()
-            refused += await connection.send(
-                [flush for flush in flushes[at : at + PORTION] if flush in still]
-            )
+            refused += await connection.send([flush for flush in flushes if flush in still])
             await asyncio.sleep(clock() - began)
     return refused

@@ -183,11 +183,7 @@ class SwitchDatabase(Part):
     def _ambiguity(self, port: Port) -> str | None:
         """Return why an interface that names this port is not plugged in: it names another one, too."""
         view = self._engine.view
-        named = [
-            namesake
-            for namesake in view.members("ports by name", port.name).values()
-            if isinstance(namesake, Port)
-        ]
+        named = list(view.members_of(Port, "ports by name", port.name))
         if port.device is not None or len(named) < 2 or view.get(Attachment, port.name) is None:
             return None
         projects = ", ".join(sorted(port.project for port in named))

@@ -139,8 +139,7 @@ class Mappings(Part):
 
     def _save_new_mappings(self) -> None:
         numbers, self._new = [Number(MAPPING, encode_mapping(mapping), 0) for mapping in self._new], set()
-        if numbers:
-            self._engine.change(Change(Number, number.id, number) for number in numbers)
+        self._engine.change(Change(Number, number.id, number) for number in numbers)
 
     async def _flush_connections(self, gone: frozenset[Mapping]) -> None:
         connections = {
@@ -243,8 +242,8 @@ class RemovedBackends(Part):
             elif kind == "backend health":
                 touched.add(id.partition("/")[0])
             elif kind == "station" and has_backends:
-                backends = self._engine.view.members("backends of port", id).values()
-                touched.update(backend.service for backend in backends if isinstance(backend, Backend))
+                backends = self._engine.view.members_of(Backend, "backends of port", id)
+                touched.update(backend.service for backend in backends)
             elif kind == "host":
                 touched.update(service.id for service in self._engine.view.all(Service))
         if touched and self._engine.gate.is_open:

@@ -73,7 +73,6 @@ class TunnelPorts(DevicePart):
         self._refused: dict[Tunnel, str] = {}
         self._collectors = Collectors(engine.view)
         self._retry = Retry(last_s=AGAIN_S)
-        self._state = "ok"
         self._wake = asyncio.Event()
         engine.gate.wait_for(SOURCE)
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -220,10 +219,8 @@ class TunnelPorts(DevicePart):
         others = self._other_hosts if self._refused else ()
         problems = problem(self._refused, self._own, others), *self._collectors.problems
         state = Message.joined(filter(None, problems)) or "ok"
-        if state != self._state:
-            self._state = state
-            if state != "ok":
-                log.warning("tunnel ports can't be configured", reason=state)
+        if state not in ("ok", self._engine.faults.state("tunnels")):
+            log.warning("tunnel ports can't be configured", reason=state)
         self._engine.faults.set_state("tunnels", state)
 
 

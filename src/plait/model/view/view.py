@@ -196,9 +196,8 @@ class View:
 
     def _places_of(self, router: str) -> Iterator[Key]:
         """Yield the sets of interfaces that a router is in."""
-        for interface in self.members("interfaces", router).values():
-            if isinstance(interface, RouterInterface):
-                yield Key("interfaces of network", interface.network)
+        for interface in self.members_of(RouterInterface, "interfaces", router):
+            yield Key("interfaces of network", interface.network)
 
     def _endpoints_of(self, change: Change) -> dict[str, ResolvedEndpoint | None]:
         """Return the present endpoints in a network, or with a number, that changes."""
@@ -340,9 +339,13 @@ class View:
         """Return the members of a set of the indexes, by id."""
         return self._indexes.members(kind, id)
 
+    def members_of(self, record: type[R], kind: KeyKind, id: str) -> Iterator[R]:
+        """Return the members of a set that have a type, in the order of arrival."""
+        return (each for each in self.members(kind, id).values() if isinstance(each, record))
+
     def numbers(self, space: str) -> Iterator[Number]:
         """The numbers of one space; see `Number`."""
-        return (each for each in self.members("numbers", space).values() if isinstance(each, Number))
+        return self.members_of(Number, "numbers", space)
 
     def sets(self, kind: KeyKind) -> Collection[str]:
         """Return the ids of the sets of a kind that are not empty."""
@@ -505,7 +508,7 @@ class View:
 
     def device_mtu_bytes(self, port: Port) -> int | None:
         """The MTU that fits the packets of a port and its subports; None until its network's is known."""
-        subports = (each for each in self.members("subports", port.id).values() if isinstance(each, Port))
+        subports = self.members_of(Port, "subports", port.id)
         networks = (self.get(Network, each.network) for each in (port, *subports))
         sizes = [None if each is None else self.mtu_bytes(each) for each in networks]
         return sizes[0] and max(filter(None, sizes))

@@ -72,6 +72,8 @@ class EvpnReach:
     ) -> None:
         self.refusals = refusals or Refusals()
         self.vteps = Vteps(here)
+        self.living: Living = self.vteps.living
+        """The live hosts, including those that only BGP knows."""
         self.table = Table(self.refusals)
         self.changed = asyncio.Event()
         """Set when `table`, `segments` or `is_complete` may have changed."""
@@ -100,11 +102,6 @@ class EvpnReach:
         self._calling = asyncio.Lock()
         self._wake = asyncio.Event()
         segments.on_change(self._segments_changed)
-
-    @property
-    def living(self) -> Living:
-        """The live hosts, including those that only BGP knows."""
-        return self.vteps.living
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:

@@ -38,6 +38,7 @@ from plait.reach.api import (
     ReachEvent,
     ReachUnavailable,
     Withdrawn,
+    require_own,
     unlike,
 )
 from plait.reach.gossip.authors import SIGNS, Authors
@@ -321,10 +322,10 @@ class GossipReach:
 
     async def announce(self, *endpoints: Endpoint) -> None:
         """All at once. Waits, at most for a moment, until their networks are known here."""
-        await self._write((self._own(endpoint), codec.encode(endpoint)) for endpoint in endpoints)
+        await self._write((own, codec.encode(own)) for own in require_own(self.host, endpoints))
 
     async def withdraw(self, *endpoints: Endpoint) -> None:
-        await self._write((self._own(endpoint), None) for endpoint in endpoints)
+        await self._write((own, None) for own in require_own(self.host, endpoints))
         self._take_part()
 
     async def own_records(self) -> dict[Place, Endpoint]:
@@ -356,11 +357,6 @@ class GossipReach:
         finally:
             for network in changes:
                 self._announcing.remove(network)
-
-    def _own(self, endpoint: Endpoint) -> Endpoint:
-        if endpoint.host != self.host:
-            raise ValueError(f"port {endpoint.port!r} lives on {endpoint.host!r}, not on {self.host!r}")
-        return endpoint
 
     # -- topics that this host takes part in
 
