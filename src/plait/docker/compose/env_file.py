@@ -19,7 +19,7 @@ _ENTRY = re.compile(
 _INDENTED = r"^ COMPOSE_FILE=.*compose\.plait\.yaml'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
 _COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
 _BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
-"""A space marks Plait's lines, because `export $(xargs <.env)` fails at comments around them."""
+"""A space marks Plait's lines, because `export $(xargs <.env)` fails at the comments of `_COMMENTED`."""
 _IN_LIST = re.compile(r"^((?:export )?COMPOSE_FILE=.*)[:;,]compose\.plait\.yaml", re.MULTILINE)
 """Plait's line, after a program has removed its mark."""
 

@@ -234,7 +234,7 @@ def _stale(project: Project, here: set[str]) -> list[Container]:
     stale, stranded = [], project.stranded(project.config.services)
     for container in project.own:
         service = container.origin.service
-        # Such a container only holds its volumes.
+        # A parked container has no network, and exists only to hold its volumes.
         is_parked = service not in here and "none" in container.networks
         if (
             is_parked
