@@ -13,9 +13,6 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from plait.model.applications import Application, ApplicationService, DataMount
-from plait.model.docker import OVERRIDE_FILE
-from plait.model.service_data import ServiceData
 from tests.releases.migrations.record import RELEASES, recorded
 from tests.releases.readings import replica, unpacked
 from tests.unit.agent.scene import running
@@ -49,12 +46,16 @@ from plait.intent.services.declarations import is_declared
 from plait.migrations import etcd_unit, gateway_bridge, restrictions
 from plait.migrations.virtual_ips import EarlierVirtualIps
 from plait.model import codec
+from plait.model.compose.applications import Application, ApplicationService, DataMount
+from plait.model.compose.service_data import ServiceData
+from plait.model.engines.docker import OVERRIDE_FILE
 from plait.model.entities import Port
 from plait.model.services import Declaration, DeclaredPublication
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, LearnedAddresses, SparedPorts
-from plait.net import links, programs
+from plait.net.devices import links
 from plait.net.host_uplink import forwarding
+from plait.net.processes import programs
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.memory import MemoryStore
