@@ -12,7 +12,6 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.names import Named
 from plait.model.entities import ProjectObject
 from plait.store.api import Compare, Revision, Store
-from plait.store.kinds import kind_of
 from plait.store.reads import read_all, with_revisions
 
 Other = TypeVar("Other", bound=ProjectObject)
@@ -33,6 +32,8 @@ class NamedObjects(InProject, Generic[Named]):
     """The objects of one `kind` that have names in the project."""
 
     kind: type[Named]
+    _prefix: str
+    """That of the keys which `list` reads. Asking `kind_of` would import all features for each listing."""
 
     async def find(self, ref: str) -> tuple[Named, Revision]:
         """Return an object and its record's revision. Raises NotFound, IntentError if several match."""
@@ -89,7 +90,7 @@ class NamedObjects(InProject, Generic[Named]):
 
     async def list(self) -> list[Named]:
         """Return all of the project, by name."""
-        return await listing.things(self.store, self.kind, kind_of(self.kind).prefix, self.project)
+        return await listing.things(self.store, self.kind, self._prefix, self.project)
 
 
 def given(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from plait.features.chains.model import (
     OnFailure,
     PortRange,
 )
-from plait.features.chains.records import function_changed, health_prefix, positions_prefix
+from plait.features.chains.records import CHAIN, FUNCTION, function_changed, health_prefix, positions_prefix
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -62,6 +62,7 @@ class Functions(NamedObjects[Function]):
     """The functions of one project."""
 
     kind = Function
+    _prefix = FUNCTION.prefix
 
     async def create(self, name: str, members: Pairs = (), **settings: Unpack[FunctionSettings]) -> Function:
         """A new function. Raises NotFound (port), Taken (name, port), IntentError, Invalid."""
@@ -246,6 +247,7 @@ class Chains(NamedObjects[Chain]):
     """The chains of one project."""
 
     kind = Chain
+    _prefix = CHAIN.prefix
 
     async def create(
         self,

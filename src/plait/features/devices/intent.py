@@ -59,6 +59,7 @@ class Devices(NamedObjects[Device]):
     """The devices of one project."""
 
     kind = Device
+    _prefix = DEVICE.prefix
 
     def review(self, expires_at: int | None, *, spelled: str = "") -> Iterator[Invalid]:
         """Yield the doubts about a new device. `spelled`: the expiry as the user wrote it."""

@@ -64,6 +64,7 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     """The HTTP routes of one project. A route is given by its id, or by any spelling of its host name."""
 
     kind = HttpRoute
+    _prefix = ROUTE.prefix
 
     async def find(self, ref: str) -> tuple[HttpRoute, Revision]:
         """Return a route and its record's revision. Raises NotFound, Invalid."""

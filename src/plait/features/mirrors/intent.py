@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd
+from plait.features.mirrors.records import MIRROR
 from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_creation
 from plait.intent.errors import Full
@@ -34,6 +35,7 @@ class Mirrors(NamedObjects[Mirror]):
     """The mirrors of one project."""
 
     kind = Mirror
+    _prefix = MIRROR.prefix
     vnis: Space
 
     def review(self, ports: Sequence[str], networks: Sequence[str]) -> Iterator[Invalid]:

@@ -157,6 +157,7 @@ class Applications(NamedObjects[Application]):
     """The applications of one project."""
 
     kind = Application
+    _prefix = keys.APPLICATIONS
 
     async def named(self, name: str) -> Application | None:
         """Return the application of a Compose project, if it has one. Raises Invalid."""

@@ -53,6 +53,7 @@ class Networks(NamedObjects[Network]):
     """The networks of one project."""
 
     kind = Network
+    _prefix = keys.NETWORKS
     vnis: Space
     subnets: Subnets
     ports: Ports

@@ -35,6 +35,7 @@ class AddressGroups(NamedObjects[AddressGroup]):
     """The address groups of one project."""
 
     kind = AddressGroup
+    _prefix = keys.ADDRESS_GROUPS
 
     async def create(self, name: str, prefixes: Sequence[str] = (), *, title: str = "") -> AddressGroup:
         """A new address group; with `prefixes` they are added after it is made. Raises Taken, Invalid."""

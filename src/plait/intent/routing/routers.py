@@ -29,6 +29,7 @@ class Routers(NamedObjects[Router]):
     """The routers of one project."""
 
     kind = Router
+    _prefix = keys.ROUTERS
     vnis: Space
     interfaces: Interfaces
     peerings: Peerings
