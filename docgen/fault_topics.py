@@ -30,6 +30,7 @@ TOPICS = (
         "how-to/cluster.md",
         "admission clock clone deleted-host host-name host-removed manager membership promotion two-managers",
     ),
+    Topic("Upgrades", "how-to/upgrade.md", "version"),
     Topic("The store", "reference/stores.md", "record records store"),
     Topic("etcd", "how-to/etcd.md", "etcd store-degraded"),
     Topic(

@@ -4,6 +4,7 @@ import re
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import expect
 from tests.page.sites import MARKUP, Site, overflows, set_hidden
 from tests.support import scenery
@@ -15,8 +16,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import NamedRestrictions
 from plait.intent.targets import Target
-from plait.model.codec import encode
-from plait.model.entities import Health, PortState
+from plait.model.codec import decode, encode
+from plait.model.entities import Health, LiveHost, PortState
 from plait.model.health.accepted_problems import Acceptance, AcceptedProblems, object_of
 from plait.model.health.fault_kinds import SERVICE_UNHEALTHY, STALE_NAT
 from plait.model.routing.border import BorderReport, ForeignMac
@@ -100,6 +101,18 @@ def test_an_unhealthy_service_is_marked_and_accepted_problems_leave_all_well(sho
     expect(page.locator("aside p", has_text="Accepted: stale-nat-connections of h2")).to_contain_text(MARKUP)
     commit(Put(key, before), Delete(keys.ACCEPTED_PROBLEMS))
     site.shop(lambda shop: shop.applications.delete("pad"))
+
+
+def test_a_problem_of_the_whole_cluster_is_listed(show, site):
+    key = keys.host("h2")
+    before = site.call(lambda store: store.get([key])).items[key].value
+    older = replace(decode(LiveHost, before), version="0.4.0")
+    site.call(lambda store: store.commit([], [Put(key, encode(older))]))
+    page = show()
+    expect(page.locator(".problems h3")).to_have_text(["The cluster"])
+    expect(page.locator(".problems")).to_contain_text("can't work beside host h2 (0.4.0)")
+    site.call(lambda store: store.commit([], [Put(key, before)]))
+    verdict(page).to_have_text("All is well")
 
 
 def test_a_dead_host_is_one_problem_and_a_state_filters_its_endpoints(show, site):

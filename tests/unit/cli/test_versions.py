@@ -29,6 +29,7 @@ def test_one_problem_names_all_agents_before_0_5_with_their_versions(plait) -> N
     plait.put(*agent("h1", "0.6.0"), *agent("h2", "0.4.0"), *agent("h3", "0.1.0"))
     (text,) = reported(plait)
     assert "host h2 (0.4.0), host h3 (0.1.0): upgrade each to 0.5.0 first" in text
+    assert f"cluster: {text}" in plait("status").out
 
 
 @pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.10.0", "0.40.0", "1.0.0", ""])

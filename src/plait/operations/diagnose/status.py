@@ -319,8 +319,9 @@ def _findings(seen: Overview) -> Iterator[str]:
 def _problems(seen: Overview) -> Iterator[str]:
     """Yield the first problems of each kind; those of the store and of hosts have their own places."""
     by_kind: dict[str, list[Problem]] = {}
-    for each in (each for each in seen.verdict if each.kind not in ("store", "cluster", "host")):
-        by_kind.setdefault(each.kind, []).append(each)
+    for each in seen.verdict:
+        if each.kind not in ("store", "host") and each.code != fault_kinds.NO_HOST.code:
+            by_kind.setdefault(each.kind, []).append(each)
     for kind, problems in by_kind.items():
         yield from map(line_of, problems[:PROBLEMS_SHOWN])
         if more := len(problems[PROBLEMS_SHOWN:]):

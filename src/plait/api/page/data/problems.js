@@ -15,7 +15,7 @@ export function useVerdict(rows) {
 
 /** Return problems as `{state, title, subject, rows, reasons, own}`, the worst first. */
 export function problemsOf(cluster, verdict) {
-  const isHere = (problem) => cluster.covers(problem) && problem.kind !== "cluster";
+  const isHere = (problem) => cluster.covers(problem) && problem.code !== "no-host";
   const groups = Map.groupBy((verdict?.problems ?? []).filter(isHere), (each) =>
     JSON.stringify(each.kind === "port" ? [each.text] : [each.kind, each.project, each.name, each.peer]),
   );
@@ -36,6 +36,7 @@ function ofOther(cluster, [problem]) {
 }
 
 const KINDS = {
+  cluster: () => ({ title: "The cluster" }),
   host(cluster, [{ name }]) {
     const host = cluster.named("host", name);
     const state = host && host.state !== "ok" ? host.state : "degraded";
