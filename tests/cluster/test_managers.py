@@ -51,7 +51,7 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_time(member, res
     await renewal.renew(member, now + 61 * DAY_S)
     after = member.host.read()
     assert after.key != before.key
-    assert after.expires_at >= before.expires_at
+    assert certificates.expires_at(after.certificate) >= certificates.expires_at(before.certificate)
     assert restarted == []
     # The new one is as good as the old one was.
     await joining.ask_any(member, AskToRenew(), Admitted)
