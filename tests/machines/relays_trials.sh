@@ -16,7 +16,7 @@ the_released_guide_is_followed() {
     [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
     pull_images "$servers"
     start_bystanders "$servers"
-    follow "$tree/docs/how-to/controllers.md" '^## (Start|Add)'
+    follow "$tree/docs/how-to/controllers.md" '^## (Start|Add the)'
     for host in $servers; do copy_script "$host"; done
     follow "$tree/docs/how-to/controllers.md" '^(### Run|## Create)'
     on h1 <<<'plait group create closed --egress deny'
