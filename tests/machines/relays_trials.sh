@@ -99,6 +99,7 @@ only_link_changes_have_lost_pings() {
 }
 
 a_restart_and_a_reboot_change_nothing() {
+    on h1 <<<'plait group set closed --egress deny' # The upgrade step for a group whose DNS was open.
     on h1 <<<'plait status --wait 60'
     on h2 <<<'docker restart -t 0 red-web blue-web closed-h2'
     reboot_host h4
