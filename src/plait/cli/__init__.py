@@ -3,7 +3,7 @@
 Most commands are operations of `plait.operations`, which the API offers, too. The commands in this package
 work with the machine on which they are typed.
 
-What all commands share
+The parts that all commands share
     main              all commands by name, and exit codes
     commands          groups of commands, an operation as a command, and the declaration of other commands
     session           options that every command has: store, project, output

@@ -35,7 +35,7 @@ class DockerParts:
         engine = self.engine = site.docker_engine()
         reconciler, queue = attachments.containers, attachments.containers.queue
 
-        # What is known of networks and containers.
+        # The records of networks and containers.
         inventory = self.inventory = Inventory()
         doubts = self.doubts = Doubts()
         networks = self.networks = DockerNetworks(site)

@@ -33,7 +33,7 @@ class NamedObjects(InProject, Generic[Named]):
 
     kind: type[Named]
     _prefix: str
-    """That of the keys which `list` reads. Asking `kind_of` would import all features for each listing."""
+    """The prefix of the keys that `list` reads. `kind_of` would import all features for each listing."""
 
     async def find(self, ref: str) -> tuple[Named, Revision]:
         """Return an object and its record's revision. Raises NotFound, IntentError if several match."""

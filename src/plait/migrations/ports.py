@@ -6,7 +6,7 @@ from plait.model.entities import Port
 
 
 def is_unrecorded_tap(port: Port, plug_device: str) -> bool:
-    """Of the ports without a namespace, only a tap's has the device that `plait port plug` gives its name."""
+    """A tap's port has no namespace, and its device has the name that `plait port plug` gives it."""
     return port.device == plug_device
 
 

@@ -1,4 +1,4 @@
-"""What the follower shares with the other parts, none of which calls it.
+"""The state that the follower shares with the other parts, none of which calls it.
 
 follower --> Inventory --> the plugin's calls
 follower <-- Doubts <----- published ports, refused starts, the guard

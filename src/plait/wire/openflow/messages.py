@@ -69,7 +69,7 @@ class Plain(msgspec.Struct, frozen=True):
 
 
 class Features(msgspec.Struct, frozen=True):
-    """Of the switch's features (OpenFlow 1.4.0, 7.3.1), its identity."""
+    """The switch's identity, from its features (OpenFlow 1.4.0, 7.3.1)."""
 
     datapath_id: int
 

@@ -89,7 +89,7 @@ class MeterStats(msgspec.Struct, frozen=True):
 
 
 class SwitchDesc(msgspec.Struct, frozen=True):
-    """Of the switch's description (OpenFlow 1.4.0, 7.3.5.1), the name and version of its software."""
+    """The name and version of the switch's software, from its description (OpenFlow 1.4.0, 7.3.5.1)."""
 
     software: str
 
