@@ -115,7 +115,7 @@ class Agent:
 
 class Host:
     relay = None
-    """That of a host without an agent."""
+    """Only a host without an agent has a relay."""
 
     def __init__(self, intent, chance, groups, version, name="h1", root=None):
         self.name = name
