@@ -13,6 +13,7 @@ from plait.model.engines.container_records import (
     CREATED,
     RESTARTING,
     ContainerRecord,
+    End,
     PortRange,
     joined_ranges,
 )
@@ -23,11 +24,22 @@ from plait.store.api import Reader
 from plait.store.reads import read_all, readable
 
 
+class EndRow(TypedDict):
+    """The end of a container's last run. `reason`: the other facts in words, like "out of memory"."""
+
+    at: str | None
+    reason: str
+    exit_code: int | None
+    signal: str | None
+    is_out_of_memory: bool
+
+
 class ContainerRow(TypedDict):
     """A container. `project` is empty if it is in no network of Plait's. `application`: its Compose project.
 
     `differs`: for "image" and "configuration", if its service's replicas differ in that, the number of its
     variant; the oldest is 1. Unless it `is_current`, the row shows the state `as_of` that time, if known.
+    `is_failing`: it is unhealthy, keeps restarting, or has failed. `last_end`: also while it runs again.
     """
 
     name: str
@@ -41,6 +53,8 @@ class ContainerRow(TypedDict):
     since: str | None
     health: str | None
     exit_code: int | None
+    is_failing: bool
+    last_end: EndRow | None
     restarts: int
     restart_policy: str | None
     image: str | None
@@ -68,6 +82,8 @@ def container_row(record: ContainerRecord, containers: Containers, differs: dict
         "since": utc_text(record.since or None),
         "health": record.health or None,
         "exit_code": record.exit_code if has_exit_code else None,
+        "is_failing": is_failing(record),
+        "last_end": record.last_end and _end_row(record.last_end),
         "restarts": record.restarts,
         "restart_policy": record.restart_policy or None,
         "image": record.image or None,
@@ -78,6 +94,21 @@ def container_row(record: ContainerRecord, containers: Containers, differs: dict
         "differs": differs,
         "is_current": is_current,
         "as_of": None if is_current else utc_text(containers.as_of(record)),
+    }
+
+
+def is_failing(record: ContainerRecord) -> bool:
+    """A host reports no problem for an unhealthy container outside of Compose, but its row is marked."""
+    return record.is_failing or record.health == "unhealthy"
+
+
+def _end_row(end: End) -> EndRow:
+    return {
+        "at": utc_text(end.at),
+        "reason": str(end),
+        "exit_code": end.exit_code,
+        "signal": end.signal,
+        "is_out_of_memory": end.is_out_of_memory,
     }
 
 

@@ -11,7 +11,7 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.engines.container_records import PortRange, joined_ranges
+from plait.model.engines.container_records import End, PortRange, joined_ranges
 from plait.model.entities import Port
 from plait.model.routing.external import Publication
 from plait.model.security.policy import Protocol
@@ -64,13 +64,13 @@ def test_the_table_has_stopped_containers_and_those_outside_of_plaits_networks(s
     shown = ("HOST", "NAME", "SERVICE", "STATE", "RESTARTS", "IMAGE", "PORTS")
     rows = cells(shop.ok("ps", "-a"))
     assert [[row[head] for head in shown] for row in rows] == [
+        ["h2", "shop-web-1", "web", "running (unhealthy)", "3", "nginx", "-"],
         ["h1", "shop-db-1", "db", "exited (137)", "0", "postgres:16", "-"],
         ["h1", "shop-web-1", "web", "running (healthy)", "0", "nginx", "8080->80/tcp"],
-        ["h2", "shop-web-1", "web", "running (unhealthy)", "3", "nginx", "-"],
         ["h1", "wiki-app-1", "app", "running", "0", "-", "-"],
         ["h2", "task", "api", "created", "0", "-", "-"],
     ]
-    assert rows[0]["SINCE"] == "3 d ago"
+    assert rows[1]["SINCE"] == "3 d ago"
     assert not {"DIFFERS", "AS OF"} & rows[0].keys()
 
 
@@ -87,7 +87,7 @@ def test_the_table_has_stopped_containers_and_those_outside_of_plaits_networks(s
         ("health=none application=shop", "shop-db-1@h1"),
         ("exited=137", "shop-db-1@h1"),
         ("exited=0", ""),
-        ("ancestor=docker.io/library/nginx:latest", "shop-web-1@h1 shop-web-1@h2"),
+        ("ancestor=docker.io/library/nginx:latest", "shop-web-1@h2 shop-web-1@h1"),
         ("ancestor=sha256:abc123 host=h1", "shop-web-1@h1"),
         ("ancestor=postgres", ""),
         ("before=shop-web-1@h2", "shop-web-1@h1"),
@@ -160,6 +160,25 @@ def test_replicas_that_differ_are_numbered_also_if_a_filter_hides_the_others(pla
         ("shop-app-2", "h1"): {"image": 2, "configuration": 1},
     }
     assert cells(plait.ok("ps", "-f", "name=app-2"))[0]["DIFFERS"] == "image 2, configuration 1"
+
+
+def test_failing_rows_come_first_with_their_last_end_also_while_they_run(plait):
+    killed = container("z", last_end=End(NOW - 7200, 137, is_out_of_memory=True), is_failing=True)
+    others = (
+        container("a"),
+        container("b", last_end=End(NOW - 7200, 139)),
+        container("c", last_end=End(NOW - 7200)),
+    )
+    plait.put(*with_agent("h1"), *stored(killed, *others))
+    assert [(row["NAME"], row["STATE"], row["LAST END"]) for row in cells(plait.ok("ps"))] == [
+        ("z", "running (failing)", "out of memory, 2 h ago"),
+        ("a", "running", "-"),
+        ("b", "running", "exit code 139, SIGSEGV, 2 h ago"),
+        ("c", "running", "exit code unknown, 2 h ago"),
+    ]
+    (row,) = plait.ok("ps", "-o", "json", "-f", "is_failing=true").json
+    facts = {"reason": "out of memory", "exit_code": 137, "signal": "SIGKILL", "is_out_of_memory": True}
+    assert row["last_end"] == {"at": time.strftime("%FT%TZ", time.gmtime(NOW - 7200)), **facts}
 
 
 def test_rows_of_a_silent_host_or_docker_say_how_old_they_are(plait):

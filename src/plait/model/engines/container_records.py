@@ -5,6 +5,7 @@ Rule 2: it has only facts that change with an event of the engine, so a host at 
 """
 
 from collections.abc import Iterable
+from signal import Signals
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -20,6 +21,29 @@ MAX_TEXT, MAX_ENTRIES = 300, 256
 """The limits of each text and each list in a record."""
 Time = Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
 """Until the year 9999. A host may write any number, and readers turn it into a date."""
+SIGNALLED = 128
+"""A process that a signal ends has this exit code, plus the signal's number."""
+_SIGNALS = {SIGNALLED + signal: signal.name for signal in Signals}
+
+
+class End(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """The end of a container's run. `exit_code` None: Docker had restarted it before the agent could ask."""
+
+    at: Time
+    exit_code: int | None = None
+    is_out_of_memory: bool = False
+
+    @property
+    def signal(self) -> str | None:
+        """The signal that the exit code stands for, like "SIGSEGV"."""
+        return _SIGNALS.get(self.exit_code or 0)
+
+    def __str__(self) -> str:
+        if self.is_out_of_memory:
+            return "out of memory"
+        if self.exit_code is None:
+            return "exit code unknown"
+        return f"exit code {self.exit_code}" + (f", {self.signal}" if self.signal else "")
 
 
 class PortRange(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True):
@@ -46,6 +70,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     `configuration`: a digest that is equal for replicas with the same environment, command and mount points.
     `published`: also while it does not run. `ports`: the ids of its ports in Plait's networks.
     `volumes`: the names or sources of its mounts, and their paths in the container.
+    `last_end`: also while it runs again. `is_failing`: its host reports a problem for it (`failures.py`).
     `unseen_since`: its engine has not answered since then, so the other fields may be outdated.
     """
 
@@ -67,6 +92,8 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     paused_at: Time = 0
     health: str = ""
     exit_code: int = 0
+    last_end: End | None = None
+    is_failing: bool = False
     restarts: int = 0
     restart_policy: str = ""
     image: str = ""

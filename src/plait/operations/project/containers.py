@@ -8,7 +8,7 @@ from functools import partial
 
 import click
 
-from plait.fields.containers import ContainerRow, container_row, variants, with_published
+from plait.fields.containers import ContainerRow, container_row, is_failing, variants, with_published
 from plait.intent import Intent
 from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.errors import some
@@ -28,7 +28,7 @@ LIST = ListOf(
     ContainerRow,
     Columns(
         ("host", "name", "application", "service", "state", "since", "restarts", "image", "ports"),
-        if_any=("differs", "as_of"),
+        if_any=("last_end", "differs", "as_of"),
         wide=("restart_policy", "image_id", "networks", "id"),
         spare=("application", "service", "ports", "image"),
     ),
@@ -57,6 +57,7 @@ LIST = ListOf(
 async def ps(listing: Listing) -> Result[list[ContainerRow]]:
     """List the containers of all hosts: those in Plait's networks, and all of Compose's.
 
+    Failing containers come first. LAST END is the reason and the time, also if the container runs again.
     Containers in no network of Plait's belong to no project. Admins see them in the project 'default', and
     with --all-projects. DIFFERS numbers the variants of replicas that differ in image or configuration.
     AS OF is the age of a row whose host or Docker is silent. 'plait logs NAME@HOST' prints a container's log,
@@ -88,9 +89,10 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
 
 
 def _position(record: ContainerRecord) -> tuple[object, ...]:
-    """The replicas of a service follow each other, and web-2 comes before web-10."""
+    """Failing containers come first. The replicas of a service follow each other, and web-2 comes before web-10."""
     host, name = (_NUMBER.sub(lambda found: found[0].zfill(12), text) for text in (record.host, record.name))
-    return not record.application, record.application, record.service, host, name, record.id
+    service = not record.application, record.application, record.service
+    return not is_failing(record), *service, host, name, record.id
 
 
 def _warn_of_gaps(context: Context, containers: Containers, records: Iterable[ContainerRecord]) -> None:
@@ -107,13 +109,16 @@ def _warn_of_gaps(context: Context, containers: Containers, records: Iterable[Co
 
 
 def _in_short(row: ContainerRow, now: float | None) -> Row:
-    detail = row["health"] or row["exit_code"]
+    detail, end = row["health"] or row["exit_code"], row["last_end"]
+    if row["is_failing"] and detail != "unhealthy":
+        detail = "failing"
     return {
         **row,
         "id": row["id"][:12],
         "service": f"{row['service']} (run)" if row["is_one_off"] else row["service"],
         "state": row["state"] if detail is None else f"{row['state']} ({detail})",
         "since": _age(row["since"], now),
+        "last_end": end and f"{end['reason']}, {_age(end['at'], now)}",
         "differs": ", ".join(f"{what} {number}" for what, number in row["differs"].items()),
         "as_of": None if row["is_current"] else _age(row["as_of"], now) or "unknown",
     }
