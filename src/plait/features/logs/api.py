@@ -29,6 +29,7 @@ from plait.store.api import Store, StoreError
 
 MAX_REQUESTS_OF_TOKEN = 8
 MAX_REQUESTS = 64
+_FLAGS = "follow", "restarts", "timestamps"
 _TEXT, _FLAG = {"type": "string"}, {"type": "boolean"}
 
 
@@ -38,7 +39,7 @@ class LogHandler(StreamHandler):
     fields = {  # noqa: RUF012
         "name": {"type": "array", "items": _TEXT, "minItems": 1},
         **dict.fromkeys(("project", "tail", "since", "until"), _TEXT),
-        **dict.fromkeys(("follow", "timestamps"), _FLAG),
+        **dict.fromkeys(_FLAGS, _FLAG),
     }
     required = ("name",)
 
@@ -79,7 +80,7 @@ def _query(fields: QueryParams) -> LogQuery:
     for name in fields:
         if name != "name" and len(fields.getlist(name)) > 1:
             raise Malformed(f"field {name!r} is given twice", "give it once")
-        if name in ("follow", "timestamps") and fields[name] not in ("true", "false"):
+        if name in _FLAGS and fields[name] not in ("true", "false"):
             raise Malformed(f"field {name!r} is {fields[name][:40]!r}", "write true or false")
     return LogQuery(
         names=tuple(fields.getlist("name")),
@@ -88,6 +89,7 @@ def _query(fields: QueryParams) -> LogQuery:
         since_ns=since_ns(fields.get("since", "0"), now_ns=time.time_ns()),
         until_ns=since_ns(fields.get("until", "0"), now_ns=time.time_ns()),
         has_timestamps=fields.get("timestamps") == "true",
+        follows_restarts=fields.get("restarts") == "true",
     )
 
 

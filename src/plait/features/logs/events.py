@@ -34,10 +34,17 @@ class Failure(TypedDict):
     detail: str
 
 
+class Recovery(TypedDict):
+    """The `Failure` with this `detail` has ended."""
+
+    type: Literal["recovery"]
+    detail: str
+
+
 class End(TypedDict):
     """The last event. A stream without it was cut."""
 
     type: Literal["end"]
 
 
-Event = Start | Text | Failure | End
+Event = Start | Text | Failure | Recovery | End

@@ -23,7 +23,10 @@ _DATE = re.compile(
 
 
 class LogQuery(NamedTuple):
-    """The logs of the containers `names`. `tail` None: all lines. Times count from 1970; 0: no limit."""
+    """The logs of the containers `names`. `tail` None: all lines. Times count from 1970; 0: no limit.
+
+    `follows_restarts`: with `follows`, a container is followed like a service.
+    """
 
     names: tuple[str, ...]
     follows: bool = False
@@ -31,6 +34,7 @@ class LogQuery(NamedTuple):
     since_ns: int = 0
     has_timestamps: bool = False
     until_ns: int = 0
+    follows_restarts: bool = False
 
 
 def tail_of(text: str) -> int | None:

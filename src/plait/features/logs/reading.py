@@ -18,7 +18,7 @@ import msgspec
 from plait.features.forward import callback
 from plait.features.forward.relay import DATA, END, HEARTBEAT_S, Broken, Channel, StreamChannel, text_of
 from plait.features.logs.decoder import LogDecoder, Texts
-from plait.features.logs.events import End, Event, Failure, Start, Text
+from plait.features.logs.events import End, Event, Failure, Recovery, Start, Text
 from plait.features.logs.query import LogQuery, date_ns
 from plait.features.logs.records import LARGEST_NUMBER, LogRequest, OpenedLog, request_key
 from plait.features.logs.target import Selection, Source, sending_host
@@ -105,7 +105,7 @@ class Reading:
 
     async def _run(self) -> None:
         try:
-            if self._query.follows and self._selection.has_service:
+            if self._query.follows and (self._selection.has_service or self._query.follows_restarts):
                 await self._follow_services()
             else:
                 await self._read_each()
@@ -136,7 +136,7 @@ class Reading:
                 await wait_at_most(changes[source.id], None if is_whole else pause_s)
                 pause_s = FIRST_RETRY_S if is_whole else min(2 * pause_s, LAST_RETRY_S)
             del changes[source.id]
-            self._failures.pop(source.id, None)
+            await self._report(source.id, None)
 
         async with asyncio.TaskGroup() as tasks, aclosing(self._selection.changes(self._store)) as updates:
             async for sources in updates:
@@ -148,7 +148,7 @@ class Reading:
                     if source.id in changes:
                         continue
                     if len(changes) >= MAX_CONTAINERS:
-                        await self._fail("", f"only {MAX_CONTAINERS} containers are followed: name fewer")
+                        await self._report("", f"only {MAX_CONTAINERS} containers are followed: name fewer")
                         break
                     changes[source.id] = asyncio.Event()
                     # An old container is listed late if its network is adopted, or its host is upgraded.
@@ -169,7 +169,7 @@ class Reading:
             channel, ready = await self._open(source, position, has_stamps)
             with closing(channel):
                 opened = msgspec.json.decode(ready, type=OpenedLog)
-                self._failures.pop(source.id, None)
+                await self._report(source.id, None)
                 decoder = LogDecoder(
                     is_tty=opened.is_tty, has_stamps=has_stamps, keeps_stamps=self._query.has_timestamps
                 )
@@ -199,7 +199,7 @@ class Reading:
         else:
             entry.end = "closed"
             return True
-        await self._fail(source.id, entry.end)
+        await self._report(source.id, entry.end)
         return False
 
     async def _open(
@@ -227,12 +227,16 @@ class Reading:
             event = Text(type="text", host=source.host, container=source.name, stream=stream, text=text)
             await self._events.put(event)
 
-    async def _fail(self, id: str, detail: str) -> None:
-        """Report a failure, unless it lasts or another log has the same."""
-        is_new = detail not in self._failures.values()
-        self._failures[id] = detail
-        if is_new:
-            await self._events.put(Failure(type="failure", detail=detail))
+    async def _report(self, id: str, failure: str | None) -> None:
+        """Set or clear a log's failure. Equal failures of several logs begin and end as one."""
+        is_new, before = failure not in self._failures.values(), self._failures.pop(id, None)
+        if failure:
+            self._failures[id] = failure
+        has_ended = before not in self._failures.values()
+        if failure and is_new:
+            await self._events.put(Failure(type="failure", detail=failure))
+        if before and has_ended:
+            await self._events.put(Recovery(type="recovery", detail=before))
 
 
 async def _receive(

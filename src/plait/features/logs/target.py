@@ -51,7 +51,7 @@ class Source(NamedTuple):
 
 
 class _Wanted(NamedTuple):
-    """The containers with these `ids`, or else those of a service. None: any.
+    """The containers with this `name` or these `ids`, or else those of a service. None: any.
 
     `bridged_on`: the hosts on which containers outside of Plait's networks count.
     """
@@ -61,12 +61,13 @@ class _Wanted(NamedTuple):
     application: str | None = None
     service: str | None = None
     bridged_on: frozenset[str] | None = None
+    name: str | None = None
 
     def has(self, record: ContainerRecord) -> bool:
         if self.host not in (None, record.host):
             return False
         if self.ids:
-            return record.id in self.ids
+            return record.id in self.ids or record.name == self.name
         return (
             bool(record.service)
             and not record.is_one_off
@@ -186,7 +187,7 @@ def _meaning(text: str, records: Sequence[ContainerRecord], project: str) -> _Wa
     if not slash:
         services = [_Wanted(service=name), _Wanted(application=name)]
     if found := [record for record in records if record.name == name]:
-        return _Wanted(frozenset(record.id for record in found), host)
+        return _Wanted(frozenset(record.id for record in found), host, name=name)
     for wanted in services if name else ():
         if found := list(filter(wanted.has, records)):
             applications = sorted({record.application for record in found})

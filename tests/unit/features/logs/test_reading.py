@@ -161,11 +161,35 @@ async def test_following_a_service_reports_a_lasting_failure_once_and_continues_
     monkeypatch.setattr(reading, "FIRST_RETRY_S", 0.001)
     (api := (await h1.add("a", **API)).say(b"works\n")).status = 500
     events, revision = await start("api", follows=True), (await h1.store.snapshot(keys.HOSTS)).revision
-    assert "Docker has refused" in (await lines(events, 1))[0]
+    assert "Docker has refused" in (failure := await anext(events))["detail"]
     while (await h1.store.snapshot(keys.HOSTS)).revision < revision + 6:  # noqa: ASYNC110
         await asyncio.sleep(0.005)
     api.status = 200
+    assert await anext(events) == {**failure, "type": "recovery"}
     assert await lines(events, 1) == ["works"]
+
+
+async def test_a_failure_of_two_logs_ends_with_the_last_of_them(h1, start):
+    async with log_host(h1.store, "h2", remote_logs=False) as h2:
+        fence, *both = [await host.add(name, **API) for host, name in ((h1, "a"), (h2, "b"), (h2, "c"))]
+        events = await start("api", follows=True)
+        failure = await anext(events)
+        for gone in both:
+            await h1.change(fence.say(b"fence\n"), restarts=fence.record.restarts + 1)
+            assert await lines(events, 1) == ["fence"]
+            await h1.store.commit([], [Delete(keys.container("h2", gone.record.id))])
+        assert await anext(events) == {**failure, "type": "recovery"}
+
+
+async def test_following_a_name_with_its_restarts_also_follows_a_new_container_of_that_name(h1, start):
+    db = (await h1.add("db")).say(b"run 1\n")
+    events = await start("db", follows=True, follows_restarts=True)
+    assert await lines(events, 1) == ["run 1"]
+    await h1.change(db.say(b"run 2\n"), restarts=1)
+    assert await lines(events, 1) == ["run 2"]
+    (await h1.add("other")).say(b"not wanted\n")
+    await h1.change((await h1.add("successor")).say(b"new\n"), name="db")
+    assert await lines(events, 1) == ["new"]
 
 
 async def test_the_agent_bounds_its_readers_and_frees_their_places(h1, start, monkeypatch):
