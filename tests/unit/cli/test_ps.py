@@ -254,6 +254,15 @@ def test_a_port_that_neither_plait_nor_docker_publishes_is_left_out(plait, forei
     assert plait.ok("ps", "-o", "json").json[0]["ports"] == shown
 
 
+def test_an_application_given_as_the_project_gets_the_command_that_lists_it(shop):
+    refused = shop("ps", "-p", "shop")
+    _, *words = re.findall("'(plait [^']+)'", refused.err)[-1].split()
+    assert (refused.code, len(listed(shop, *words[1:]))) == (1, 3)
+    assert "plait project list" in shop("ps", "-p", "typo").err
+    shop.ok("-p", "shop", "network", "create", "web")
+    assert shop("ps", "-p", "shop").code == 0
+
+
 def test_a_range_of_ports_is_one_entry():
     ports = [PortRange("tcp", number, 1, 1000 + number) for number in (*range(7000, 8000), 9000)]
     assert joined_ranges(ports * 2) == (PortRange("tcp", 7000, 1000, 8000), PortRange("tcp", 9000, 1, 10000))

@@ -11,7 +11,7 @@ import click
 from plait.fields.containers import ContainerRow, container_row, is_failing, variants, with_published
 from plait.intent import Intent
 from plait.intent.cluster.containers import Containers, Scope, read_containers
-from plait.intent.errors import some
+from plait.intent.errors import NotFound, some
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.model import checks
 from plait.model.engines.container_records import STATES, ContainerRecord
@@ -74,6 +74,8 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
     async def rows(intent: Intent) -> list[ContainerRow]:
         containers = await read_containers(intent.store)
         records = await with_published(intent.store, list(filter(scope.has, containers.records)))
+        if not records and context.is_admin:
+            await _refuse_application(context, containers.records)
         differs = variants(records)
         records = sorted(container_filters.selected(records, listing.own_filters), key=_position)
         _warn_of_gaps(context, containers, records)
@@ -86,6 +88,18 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
     listing.in_short = partial(_in_short, now=None if listing.is_watched else time.time())
     listing.named = lambda row: {**row, "name": f"{row['name']}@{row['host']}"}
     return await listing.whole(rows)
+
+
+async def _refuse_application(context: Context, records: Iterable[ContainerRecord]) -> None:
+    """Raise NotFound if an unknown project is an application: Compose's own -p names that."""
+    if any(record.application == context.project for record in records):
+        try:
+            await context.refuse_unknown_project()
+        except NotFound as error:
+            remedy = (
+                f"for Compose's project, run 'plait ps --all-projects --filter application={context.project}'"
+            )
+            raise NotFound(error.problem, remedy) from None
 
 
 def _position(record: ContainerRecord) -> tuple[object, ...]:
