@@ -31,7 +31,8 @@
                plait_application_name, plait_placed, plait_applications.stdout | default('[]') | from_json) }}
       run_once: true
 
-    - name: Stop if the plan is refused
+    - &stop
+      name: Stop if the plan is refused
       ansible.builtin.fail:
         msg: "{{ plait_plan.refusal }}"
       when: plait_plan.refusal is defined
@@ -46,10 +47,20 @@
           seed: "{{ plait_seed | default([]) }}"
           path: "{{ plait_project_path | default('/srv/' ~ plait_plan.name) }}"
           command: "{{ plait_deploy_command | default('') }}"
+          force: "{{ plait_force | default(false) }}"
+          remove_orphans: "{{ plait_remove_orphans | default(false) }}"
         plan: "{{ plait_plan }}"
+        step: check
       when: inventory_hostname in plait_plan.order
       any_errors_fatal: true
       register: plait_checked
+
+    - name: Check the plan against the new files
+      ansible.builtin.set_fact:
+        plait_plan: "{{ plait_plan | plait.cluster.checked_plan(plait_plan.order | map('extract', hostvars, 'plait_checked') | list) }}"
+      run_once: true
+
+    - *stop
 
     - name: Place the services
       ansible.builtin.command:
@@ -78,4 +89,22 @@
         project: *project
         plan: "{{ plait_plan }}"
         checked: "{{ plait_checked }}"
-        force: "{{ plait_force | default(false) }}"
+        step: deploy
+      register: plait_deployed
+
+# The last host comes first, because a host that could not start has lacked the services of later ones.
+- name: Judge the hosts that have waited for the others
+  hosts: plait_deploy_queue
+  order: reverse_inventory
+  become: true
+  gather_facts: false
+  vars_files: [../roles/plait/vars/main.yml]
+  tasks:
+    - name: Finish the deployment, and judge it
+      plait.cluster.project:
+        project: *project
+        plan: "{{ plait_plan }}"
+        checked: "{{ plait_checked }}"
+        step: finish
+      when: plait_deployed.is_waiting | default(false)
+      throttle: 1

@@ -23,10 +23,10 @@ class ActionModule(ActionBase):
         try:
             if checked := self._task.args.get("checked"):
                 with self._decrypted(laptop.project_files(project, checked["left_out"])) as files:
-                    return self._send(files, project, task_vars, deploy=True, force=self._task.args["force"])
+                    return self._send(files, project, task_vars)
             files = laptop.project_files(project)
             with self._decrypted(files) as readable:
-                result = self._send(laptop.settings_among(readable), project, task_vars, deploy=False)
+                result = self._send(laptop.settings_among(readable), project, task_vars)
             if not result.get("failed"):
                 laptop.check_links(files, result["lacking_targets"])
                 result["left_out"] = laptop.data_to_leave_out(files, result["data"], project["seed"])
@@ -53,17 +53,16 @@ class ActionModule(ActionBase):
         finally:
             self._loader.cleanup_tmp_file(plain)
 
-    def _send(
-        self, files: Mapping[str, Path], project: Mapping[str, Any], task_vars: Any, **arguments: object
-    ) -> dict[str, Any]:
+    def _send(self, files: Mapping[str, Path], project: Mapping[str, Any], task_vars: Any) -> dict[str, Any]:
         plan, host = self._task.args["plan"], task_vars["inventory_hostname"]
         with tempfile.NamedTemporaryFile() as archive:
             laptop.pack(files, Path(archive.name))
             folder = self._make_tmp_path()
             sent = self._transfer_file(archive.name, f"{folder}project.tar.gz")
         self._fixup_perms2((folder, sent), execute=False)
-        arguments |= {key: plan[key] for key in ("name", "named", "placed")}
-        arguments |= {"archive": sent, "path": project["path"], "command": project["command"]}
-        arguments |= {"services": plan["services"][host], "is_stopped": host in plan["stopped"]}
+        arguments = {key: project[key] for key in ("path", "command", "force", "remove_orphans")}
+        arguments |= {key: plan.get(key) for key in ("name", "named", "placed", "is_new", "is_first")}
+        arguments |= {"archive": sent, "step": self._task.args["step"], "services": plan["services"][host]}
         arguments |= {"env_file": laptop.env_files_name(project)}
+        arguments |= {"later": plan["order"][plan["order"].index(host) + 1 :]}
         return self._execute_module("plait.cluster.project", arguments, task_vars=task_vars)

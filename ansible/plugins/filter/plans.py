@@ -16,6 +16,8 @@ Host = Mapping[str, Any]
 Plan = dict[str, Any]
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_TOO_OLD = re.compile(r"0\.[0-5]\.")
+"""These versions lack `plait docker deploy` and `plait docker mounts`."""
 
 
 class Refusal(Exception):
@@ -255,7 +257,7 @@ def deployment_plan(
 ) -> Plan:
     """Return the hosts in their `order`, and the `commands` that store `placement` in the cluster.
 
-    `services`: those of each host afterwards. `stopped`: the hosts on which a server does not run.
+    `services`: those of each host afterwards. `leaving`: the stored services that would leave their data.
     """
     if not name:
         raise Refusal("plait_project is not set: set it to the project's folder on this machine")
@@ -277,12 +279,7 @@ def deployment_plan(
         for service, on in wanted.items()
         if names.keys() >= set(on) and {names[host] for host in on} != set(before.get(service, ()))
     }
-    for service, on in changes.items():
-        if left := set(stored[service]["data_on"] if service in stored else ()) - set(on):
-            raise Refusal(
-                f"plait_placement takes {service} from {', '.join(sorted(left))}, which has its data: "
-                "move the data first (docs/how-to/replace-server.md)"
-            )
+    left = {name: {*stored[name]["data_on"]} - {*changes[name]} for name in sorted(changes.keys() & stored)}
     after = before | changes
     involved = {host for on in (*before.values(), *after.values()) for host in on}
     if missing := involved - set(names.values()):
@@ -296,6 +293,11 @@ def deployment_plan(
     ]
     if not order:
         raise Refusal(f"no host of this run has a service of {name}: check plait_placement and --limit")
+    if old := [by_id[host] for host in order if _TOO_OLD.match(by_id[host]["state"]["version"])]:
+        raise Refusal(
+            f"{_listed(old)} has Plait {old[0]['state']['version']}, but this collection deploys only with "
+            "0.6.0 or newer, so no host was changed: run plait.cluster.upgrade first"
+        )
     commands = [["plait", "application", "place", name, service, *on] for service, on in changes.items()]
     return {
         "name": name,
@@ -304,12 +306,30 @@ def deployment_plan(
         "named": list(wanted),
         "placed": sorted({*wanted, *(service for service, on in after.items() if on)}),
         "services": {host: sorted(key for key, on in after.items() if names[host] in on) for host in order},
-        "stopped": [host for host in order if any(_is_stopped(row, names[host]) for row in stored.values())],
+        "is_new": not application,
+        "leaving": [stored[service] | {"data_on": sorted(on)} for service, on in left.items() if on],
     }
 
 
-def _is_stopped(service: Mapping[str, Any], host: str) -> bool:
-    return service["mode"] == "server" and host in service["belongs_to"] and host not in service["runs_on"]
+@_refusable
+def checked_plan(plan: Plan, checks: Sequence[Mapping[str, Any]]) -> Plan:
+    """Complete a plan by the `checks` of the new files on its hosts.
+
+    `is_first`: no host has an older version that serves, so all may start before any is judged.
+    """
+    for row in plan["leaving"]:
+        name = row["service"]
+        mounts = [mount for check in checks for mount in check["mounts"] if mount["service"] == name]
+        declared = {mount["path"] for mount in mounts if mount["kind"] == "no-data"}
+        declared -= {mount["path"] for mount in mounts if mount["kind"] != "no-data"}
+        # A manager of 0.5.0 lists no paths.
+        if paths := sorted({*(row.get("data_paths") or ["its volumes"])} - declared):
+            raise Refusal(
+                f"plait_placement takes {name} from {', '.join(row['data_on'])}, which has its data in "
+                f"{', '.join(paths)}: add {name} to plait_move to take the data along; only for logs or a "
+                "cache, list the path in the service's label plait.no-data instead"
+            )
+    return plan | {"is_first": not any(check["is_serving"] for check in checks)}
 
 
 def _read_placement(placement: object, hosts: Sequence[Host]) -> dict[str, list[str]]:
@@ -326,5 +346,5 @@ def _read_placement(placement: object, hosts: Sequence[Host]) -> dict[str, list[
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., object]]:
-        plans = (cluster_plan, promotions, upgrade_plan, deployment_plan)
+        plans = (cluster_plan, promotions, upgrade_plan, deployment_plan, checked_plan)
         return {function.__name__: function for function in (*plans, surveyed, best_informed, project_name)}

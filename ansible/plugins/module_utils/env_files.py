@@ -1,9 +1,14 @@
-"""The user's part of an env file, and the masking of its values in a text. Pure."""
+"""The user's part of an env file, and the masking of its values in a text. Pure.
+
+Rule 1: a URL's password is hidden, and so is each variable whose name says that it is a secret.
+Rule 2: any other value of an env file is hidden, too, unless it is names, small numbers and plain words.
+"""
 
 import json
 import re
-from collections.abc import Iterable, Iterator
-from urllib.parse import quote
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+from urllib.parse import quote, unquote
 
 from .env_file import entries, without_plait
 
@@ -11,6 +16,17 @@ MASK = "********"
 _SHORTEST_PART = 4
 """A shorter value, such as 1, is masked only where it is a whole word."""
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"}
+_SECRET_NAME = re.compile(
+    r"(?<!by)(?<!com)pass(?!enger|ive)|pwd|secret|token|key(?!cloak|board|word|db)|credential|salt"
+    r"|(?<![a-z])(pw|pin|psk)(?![a-z])|(pw|auth|authorization)$",
+    re.IGNORECASE,
+)
+_URL_PASSWORD = re.compile(r"://[^\s:/]*:(?!\d+/@)([^\s@]+(?:@[^\s@/]*)*)@")
+"""Users leave a slash or an @ in a password unquoted. The exception is a port before a path like /@scope."""
+_PLAIN_PART = re.compile(r"(?:[A-Z]?[a-z]{1,14}|[A-Z]{1,10})\d{0,2}|\d{1,5}[A-Za-z]{0,2}|")
+_SEPARATOR = re.compile(r"://|:(?=\d)|[-_./, ]")
+_MOST_PARTS = 8
+_VARIABLE = re.compile(r"\$\{(\w*)(?::?[-+?])?([^}]*)\}|\$(\w+)")
 
 
 def users_text(text: str) -> str:
@@ -18,27 +34,71 @@ def users_text(text: str) -> str:
     return without_plait(text).rstrip("\r\n")
 
 
-def _values(text: str) -> Iterator[str]:
-    """Yield all that may be a value. Compose quotes a line that it can't parse, so that counts, too."""
-    for _, written, bare in entries(text):
-        yield from (written, written.strip("'\""), bare, bare.replace("\\'", "'"))
-        yield re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), bare)
+def is_secret(name: str, value: object) -> bool:
+    """Whether rule 1 hides a variable or an option, or a part of it."""
+    return bool(_SECRET_NAME.search(name) or _URL_PASSWORD.search(str(value)))
 
 
-def _forms(value: str) -> Iterator[str]:
-    """Yield a value as programs print it. Compose replaces its variables, and names those that are unset."""
-    parts = re.split(r"\$\{[^}]*\}|\$(\w+)", value)
-    for form in (value, value.replace("$$", "$"), *value.splitlines(), *filter(None, parts)):
-        form = form.strip()
-        yield from (form, json.dumps(form)[1:-1], quote(form, safe="", errors="surrogateescape"))
+def without_url_passwords(text: str) -> str:
+    return _URL_PASSWORD.sub(lambda url: f"{url[0][: url.start(1) - url.start()]}{MASK}@", text)
 
 
-def masked(text: str, env_texts: Iterable[str]) -> str:
-    """Return a text without the values of these env files."""
-    forms = {form for env in env_texts for value in _values(users_text(env)) for form in _forms(value)}
-    patterns = [
-        re.escape(form) if len(form) >= _SHORTEST_PART else rf"(?<![\w.-]){re.escape(form)}(?![\w-]|\.\w)"
-        for form in sorted(forms, key=len, reverse=True)
-        if len(form) >= _SHORTEST_PART or re.search(r"\w", form)
-    ]
-    return re.sub("|".join(patterns), MASK, text) if patterns else text
+def _is_plain(value: str) -> bool:
+    parts = _SEPARATOR.split(value)
+    return len(parts) <= _MOST_PARTS and all(map(_PLAIN_PART.fullmatch, parts))
+
+
+def _readings(bare: str) -> set[str]:
+    """Return the meanings of a value in each kind of quotes."""
+    unescaped = re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), bare)
+    return {bare, bare.replace("\\'", "'"), unescaped}
+
+
+def _parts(value: str) -> Iterator[str]:
+    """Yield what programs may print of a value. Compose replaces its variables, and names unset ones."""
+    pieces = _VARIABLE.sub(lambda variable: f"\n{variable[2] or variable[3] or ''}\n", value).splitlines()
+    yield from (part.strip() for part in (value, value.replace("$$", "$"), *value.splitlines(), *pieces))
+
+
+class Secrets:
+    """The values to hide, from the texts of env files."""
+
+    def __init__(self, env_texts: Iterable[str]) -> None:
+        self._certain, self._possible, inside_secrets = set[str](), set[str](), set[str]()
+        # A value may be made of earlier variables.
+        for name, written, bare in reversed([one for text in env_texts for one in entries(users_text(text))]):
+            values = _readings(bare) | _readings(bare.strip("'\""))
+            # Compose quotes a line that it can't parse.
+            if not name or _SECRET_NAME.search(name) or name in inside_secrets:
+                values.add(written)
+            else:
+                self._possible.update(
+                    part for value in values for part in _parts(value) if not _is_plain(part)
+                )
+                values = {password for value in values for password in _URL_PASSWORD.findall(value)}
+                values |= {*map(unquote, values)}
+            self._certain.update(part for value in values for part in _parts(value))
+            inside_secrets.update(one[0] or one[2] for value in values for one in _VARIABLE.findall(value))
+
+    def add_project(self, name: str, workloads: Mapping[str, Mapping[str, Any]]) -> None:
+        """Take over the names in the JSON of `docker compose config`, and the secrets among its variables."""
+        self._possible -= {name, *workloads}
+        for workload in workloads.values():
+            for variable, printed in (workload.get("environment") or {}).items():
+                value = (printed or "").replace("$$", "$")
+                passwords = _URL_PASSWORD.findall(value)
+                self._certain.update(passwords, map(unquote, passwords))
+                self._certain.update((value, *value.splitlines()) if _SECRET_NAME.search(variable) else ())
+
+    def masked(self, text: str) -> str:
+        forms = {
+            form
+            for value in self._certain | self._possible
+            for form in (value, json.dumps(value)[1:-1], quote(value, safe="", errors="surrogateescape"))
+        }
+        patterns = [
+            re.escape(form) if len(form) >= _SHORTEST_PART else rf"(?<![\w.-]){re.escape(form)}(?![\w-]|\.\w)"
+            for form in sorted(forms, key=len, reverse=True)
+            if len(form) >= _SHORTEST_PART or re.search(r"\w", form)
+        ]
+        return without_url_passwords(re.sub("|".join(patterns), MASK, text) if patterns else text)

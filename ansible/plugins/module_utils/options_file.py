@@ -4,6 +4,8 @@ import json
 import re
 from collections.abc import Collection, Mapping
 
+from .env_files import MASK, is_secret
+
 PATH = "/etc/plait/plait.toml"
 SECRETS = ("metadata_proxy_secret", "metrics_token")
 
@@ -50,4 +52,6 @@ def _toml(value: object) -> str:
 def shown(text: str) -> str:
     """Return the block for --diff, without its secrets."""
     block = "".join(_BLOCK.findall(text))
-    return re.sub(rf"(?m)^({'|'.join(SECRETS)}) = .*", r"\1 = ********", block)
+    return re.sub(
+        r"(?m)^(\w+) = (.*)", lambda m: f"{m[1]} = {MASK}" if is_secret(*m.groups()) else m[0], block
+    )

@@ -1,7 +1,6 @@
 """Updates a project's folder on a host from a staged copy of the laptop's.
 
-Rule 1: a path is data if a container can write to it, unless its label plait.no-data says otherwise. It stays
-data when no service mounts it any more.
+Rule 1: `plait docker mounts` says which paths are data. A path stays data when no service mounts it any more.
 Rule 2: data is created only where the host has nothing. It is never replaced or removed.
 Rule 3: a single file is no data while it is as the last deployment has left it.
 Rule 4: a file is removed only if a deployment has copied it, and nothing has changed it. `.env` never is.
@@ -14,27 +13,20 @@ import re
 import shutil
 import stat
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from . import env_files
 
+Mount = Mapping[str, str]
+"""A row of `plait docker mounts`."""
 FOLDER = "folder"
 """The digest of a folder."""
 _ENV_FILE = re.compile(r".*\.env|\.env\.(?!example|sample).*")
 _MOST_LINKS = 40
 """As many as Linux follows in a path."""
-_SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
-
-
-class Mount(NamedTuple):
-    """A path of the host in a container."""
-
-    source: str
-    is_writable: bool
-    is_no_data: bool = False
 
 
 class Changes(NamedTuple):
@@ -50,69 +42,15 @@ def workloads(config: Mapping[str, Any]) -> dict[str, Any]:
     return {**(config.get("services") or {}), **config.get("jobs", {})}
 
 
-def _containers(workload: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """A service's hooks are containers of their own, and a provider has none."""
-    return [] if "provider" in workload else [workload, *workload.get("pre_start", ())]
-
-
-def mounts_in(config: Mapping[str, Any], folder: str) -> Iterator[Mount]:
-    """Yield the mounts in the JSON of `docker compose config`, with the volumes that bind a folder."""
-    for service in workloads(config).values():
-        entries = _SEPARATOR.split(service.get("labels", {}).get("plait.no-data", ""))
-        paths = [
-            re.sub(r"^[^:]*:(/[^:]*)(:\w+)?$", r"\1", entry.strip()) for entry in entries if entry.strip()
-        ]
-        declared = {os.path.normpath(os.path.join(folder, path)) for path in paths}
-        for user, mount in ((one, mount) for one in _containers(service) for mount in one.get("volumes", ())):
-            source = name = mount.get("source", "")
-            if mount["type"] != "bind":
-                source = (config.get("volumes", {}).get(name) or {}).get("driver_opts", {}).get("device", "")
-            if source.startswith("/"):
-                keys = [name, source, mount["target"]]
-                if user is not service:  # A path that the service mounts, too, means the service's mount.
-                    is_shared = any(own["target"] == mount["target"] for own in service.get("volumes", ()))
-                    keys = [*keys[: 2 if is_shared else 3], f"pre_start{mount['target']}"]
-                names = {os.path.normpath(os.path.join(folder, key)) for key in keys}
-                yield Mount(source.replace("$$", "$"), not mount.get("read_only"), bool(names & declared))
-
-
-def paths_of(config: Mapping[str, Any], services: Collection[str], folder: str) -> set[str]:
+def paths_of(config: Mapping[str, Any], mounts: Iterable[Mount], services: Collection[str]) -> set[str]:
     """Return the paths that these services mount, also as a secret or a config."""
-    chosen = {name: service for name, service in workloads(config).items() if name in services}
-    paths = {mount.source for mount in mounts_in({**config, "services": chosen, "jobs": {}}, folder)}
-    users = [user for service in chosen.values() for user in _containers(service)]
+    paths = {mount["host_path"] for mount in mounts if mount["service"] in services}
+    chosen = (workload for name, workload in workloads(config).items() if name in services)
+    users = [user for workload in chosen for user in (workload, *workload.get("pre_start", ()))]
     for kind in ("secrets", "configs"):
         used = (entry["source"] for user in users for entry in user.get(kind, ()))
         paths |= {config.get(kind, {}).get(name, {}).get("file", "") for name in used}
     return {os.path.normpath(path) for path in paths if path}
-
-
-def unplaced(config: Mapping[str, Any], placed: Collection[str], folder: str) -> list[str]:
-    """Return the services and jobs that need a host. A manual job without data or ties runs on any."""
-    written = [mount.source for mount in mounts_in(config, folder) if mount.is_writable]
-    written = [path for path in written if not path.endswith(".sock")]
-
-    def needs_host(name: str, workload: Mapping[str, Any]) -> bool:
-        if "triggers" not in workload or workload["triggers"].get("schedule"):
-            return True
-        modes = (workload.get(key, "") for key in ("network_mode", "ipc", "pid"))
-        needed = (workloads(config).get(other, {}) for other in workload.get("depends_on", ()))
-        is_tied = workload.get("volumes_from") or any(mode.startswith("service:") for mode in modes)
-        if is_tied or any("provider" in service for service in needed):
-            return True
-        mounts = mounts_in({**config, "services": {name: workload}, "jobs": {}}, folder)
-        has_volume = any(one["type"] == "volume" and one.get("source") for one in workload.get("volumes", ()))
-        return has_volume or any(
-            is_within(mount.source, path) or is_within(path, mount.source)
-            for mount in mounts
-            for path in written
-        )
-
-    return [
-        name
-        for name, workload in workloads(config).items()
-        if name not in placed and not workload.get("profiles") and needs_host(name, workload)
-    ]
 
 
 def lacking_targets(folder: Path, new: Mapping[str, str], mounted: Iterable[str]) -> dict[str, str]:
@@ -179,12 +117,10 @@ def data_paths(folder: str, mounts: Collection[Mount], former: Iterable[str]) ->
 
     Raises ValueError if the whole folder is data.
     """
-    declared = {os.path.normpath(mount.source) for mount in mounts if mount.is_no_data}
-    writable = {os.path.normpath(mount.source) for mount in mounts if mount.is_writable}
-    read_only = {os.path.normpath(mount.source) for mount in mounts} - writable
+    data = {mount["host_path"] for mount in mounts if mount["kind"] == "data"} - {""}
     names = set()
-    for path in {*writable, *(set(former) - read_only)} - declared:
-        if path in writable and is_within(os.path.realpath(folder), os.path.realpath(path)):
+    for path in data | (set(former) - {mount["host_path"] for mount in mounts}):
+        if path in data and is_within(os.path.realpath(folder), os.path.realpath(path)):
             raise ValueError(
                 f"a service can write to {path}, so the whole project is data: mount it :ro, or list it in "
                 "the label plait.no-data"

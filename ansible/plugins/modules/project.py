@@ -1,31 +1,30 @@
-"""Checks a project that the action has sent. With `deploy`, it updates its folder and runs its deployment.
+"""Checks a project that the action has sent, updates its folder, and runs its deployment.
 
-Compose reads the new files in a staging folder, so their mounts are known before any file is copied.
+Compose and Plait read the new files in a staging folder, so their mounts are known before any file is copied.
+`module_utils/turns.py` explains the steps after the check.
 """
 
 import fcntl
-import hashlib
 import json
 import os
 import re
 import shutil
 import tarfile
 import tempfile
-import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils import env_files, host, project_folder, release
-from ..module_utils.project_folder import Mount
+from ..module_utils import env_files, host, project_folder, turns
 
 _RECORD = ".plait-ansible.json"
-"""The digests of the copied `files`, the paths of `data`, and the fingerprint of what is `deployed`."""
-_WITHOUT_SCRIPT = "plait docker move --no-start && docker compose build && plait docker move"
+"""The digests of the copied `files`, the paths of `data`, and the fingerprint of what is `deployed`.
+
+`is_first`: the first deployment has begun, and has not passed the judge yet.
+"""
 _LAST_LINES = 120
-_CONTAINERS_LINES = 50
 
 
 class ProgramError(Exception):
@@ -61,8 +60,8 @@ def link_hosts_files(stage: Path, folder: Path, skipped: Collection[Path]) -> No
             staged.symlink_to(path)
 
 
-def read_config(module: AnsibleModule, root: Path, folder: Path, old: Collection[str]) -> dict[str, Any]:
-    """Return the project as Compose will see it in `folder`. Raises ValueError, ProgramError."""
+def read_project(module: AnsibleModule, root: Path, folder: Path, old: Collection[str]) -> list[Any]:
+    """Return Compose's configuration and Plait's mounts, as in `folder`. Raises ValueError, ProgramError."""
     stage = Path(f"{root}{folder}")
     link_hosts_files(stage, folder, {folder / name for name in old if name != ".env"})
     if (env := stage / ".env").exists():
@@ -72,16 +71,22 @@ def read_config(module: AnsibleModule, root: Path, folder: Path, old: Collection
     has_plugin = host.output_of(module, "docker", "compose", "version")
     if not has_plugin and not module.get_bin_path("docker-compose"):
         raise ValueError("this host has no Docker Compose: install it (docs/reference/installation.md)")
-    command = [*(("docker", "compose") if has_plugin else ("docker-compose",)), "--profile=*", "config"]
-    status, output, errors = module.run_command(
-        [*command, "--format=json"], cwd=str(stage), environ_update={"PWD": str(stage)}
-    )
-    if status:
-        raise ProgramError("Compose refuses the project:", errors.replace(str(root), ""))
-    return json.loads(output.replace(str(root), ""))
+    compose = ("docker", "compose") if has_plugin else ("docker-compose",)
+    answers = []
+    for name, command in (
+        ("Compose", [*compose, "--profile=*", "config", "--format=json"]),
+        ("Plait", [host.PLAIT, "docker", "mounts", "--output=json"]),
+    ):
+        status, output, errors = module.run_command(
+            command, cwd=str(stage), environ_update={"PWD": str(stage)}
+        )
+        if status:
+            raise ProgramError(f"{name} refuses the project:", errors.replace(str(root), ""))
+        answers.append(json.loads(output.replace(str(root), "")))
+    return answers
 
 
-def check_services(config: Mapping[str, Any], params: Mapping[str, Any]) -> None:
+def check_services(config: Mapping[str, Any], modes: Mapping[str, str], params: Mapping[str, Any]) -> None:
     """Raise ValueError unless the plan fits the project."""
     services = project_folder.workloads(config)
     if config["name"] != params["name"]:
@@ -92,7 +97,9 @@ def check_services(config: Mapping[str, Any], params: Mapping[str, Any]) -> None
         )
     for name in set(params["named"]) - services.keys():
         raise ValueError(f"plait_placement has no valid service {name!r}: choose from {', '.join(services)}")
-    if lacking := project_folder.unplaced(config, params["placed"], params["path"]):
+    providers = {name for name, one in services.items() if "provider" in one and not one.get("profiles")}
+    needed = (name for name in services if modes[name] != "optional" or name in providers)
+    if lacking := [name for name in needed if name not in params["placed"]]:
         raise ValueError(f"no host would run {', '.join(lacking)}: add that to plait_placement")
 
 
@@ -113,48 +120,22 @@ def check_folder(present: Collection[Mapping[str, Any]], name: str, folder: Path
             raise ValueError(f"{name} runs from {used}, not from {folder}: set plait_project_path to that")
 
 
-def present_mounts(present: Collection[Mapping[str, Any]]) -> Iterator[Mount]:
-    for container in present:
-        yield from (
-            Mount(mount["Source"], mount["RW"]) for mount in container["Mounts"] if mount["Type"] == "bind"
+def execute(module: AnsibleModule, folder: Path, commands: Sequence[str]) -> str:
+    """Run shell commands until one fails, and return their output. Raises ProgramError."""
+    variables = {"COMPOSE_REMOVE_ORPHANS": "true"} if module.params["remove_orphans"] else {}
+    outputs = ""
+    for command in commands:
+        status, output, _ = module.run_command(
+            ["sh", "-c", f"exec 2>&1 </dev/null; {command}"],
+            cwd=str(folder),
+            environ_update={"PWD": str(folder), **variables},
+            expand_user_and_vars=False,
+            errors="replace",
         )
-
-
-def looks(module: AnsibleModule, folder: Path) -> Iterator[tuple[float, list[release.Container]]]:
-    """Yield the seconds that have passed and the deployment's containers, once in a second."""
-    # After 'plait docker move', Compose knows only this host's services in the active profiles.
-    listing = ["docker", "compose", "config", "--services"]
-    status, output, _ = module.run_command(listing, cwd=str(folder), environ_update={"PWD": str(folder)})
-    services, start = module.params["services"] if status else output.split(), time.monotonic()
-    while True:
-        yield time.monotonic() - start, release.deployed(containers(module), module.params["name"], services)
-        time.sleep(1)
-
-
-def last_lines(module: AnsibleModule, faults: Mapping[str, str]) -> Iterator[str]:
-    for name, fault in faults.items():
-        logs = ["sh", "-c", f'docker logs --tail {_CONTAINERS_LINES} "$0" 2>&1', name]
-        yield module.run_command(logs, expand_user_and_vars=False, errors="replace")[1]
-        yield f"container {name} {fault}: its last lines are above\n"
-
-
-def deploy(module: AnsibleModule, folder: Path, command: str) -> str:
-    """Run the deployment, and return its output. A user's command waits by itself. Raises ProgramError."""
-    status, output, _ = module.run_command(
-        ["sh", "-c", f"exec 2>&1 </dev/null; {command}"],
-        cwd=str(folder),
-        environ_update={"PWD": str(folder)},
-        expand_user_and_vars=False,
-        errors="replace",
-    )
-    faults = {}
-    if command == _WITHOUT_SCRIPT:
-        watch = looks(module, folder)
-        faults = release.faults(next(watch)[1]) if status else release.await_steady(watch)
-    if status or faults:
-        output += "".join(last_lines(module, faults))
-        raise ProgramError(f"The deployment has failed in {folder}:", output)
-    return output
+        outputs += re.sub(r".*--remove-orphans.*", r"\g<0> (set plait_remove_orphans for that)", output)
+        if status:
+            raise ProgramError(f"The deployment has failed in {folder}:", outputs)
+    return outputs
 
 
 def env_texts(*folders: Path, names: Collection[str]) -> list[str]:
@@ -173,26 +154,32 @@ def save(folder: Path, record: Mapping[str, Any]) -> None:
     fresh.replace(folder / _RECORD)
 
 
-def run(module: AnsibleModule, folder: Path, root: Path) -> dict[str, Any]:
+def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secrets) -> dict[str, Any]:
     """Return the module's result. Raises ValueError, ProgramError, OSError."""
     params, stage = module.params, Path(f"{root}{folder}")
     record = json.loads(host.text_of(folder / _RECORD) or '{"files": {}, "data": [], "deployed": ""}')
     present = containers(module)
     check_folder(present, params["name"], folder)
     shutil.copytree(stage, Path(f"{root}-read{folder}"), symlinks=True, copy_function=os.link)
-    config = read_config(module, Path(f"{root}-read"), folder, record["files"])
-    check_services(config, params)
-    mounts, in_use = [*project_folder.mounts_in(config, str(folder))], [*present_mounts(present)]
-    former = [mount.source for mount in in_use if mount.is_writable]
+    config, listed = read_project(module, Path(f"{root}-read"), folder, record["files"])
+    secrets.add_project(config["name"], project_folder.workloads(config))
+    check_services(config, listed["modes"], params)
+    in_use = [mount for container in present for mount in container["Mounts"] if mount["Type"] == "bind"]
+    former = [mount["Source"] for mount in in_use if mount["RW"]]
     former += [str(folder / name) for name in record["data"] if os.path.lexists(folder / name)]
-    data = project_folder.data_paths(str(folder), mounts, former)
+    data = project_folder.data_paths(str(folder), listed["mounts"], former)
     if ".env" not in data:
         project_folder.check_env(stage, folder, record["files"])
-    mounted = project_folder.paths_of(config, params["services"], str(folder))
-    if not params["deploy"]:
+    mounted = project_folder.paths_of(config, listed["mounts"], params["services"])
+    if params["step"] == "check":
         has = {name: os.path.lexists(folder / name) for name in data}
         sent = {name: digest for name, digest in project_folder.digests(stage).items() if not has.get(name)}
-        return {"data": has, "lacking_targets": project_folder.lacking_targets(folder, sent, mounted)}
+        return {
+            "data": has,
+            "lacking_targets": project_folder.lacking_targets(folder, sent, mounted),
+            "mounts": [{key: one[key] for key in ("service", "path", "kind")} for one in listed["mounts"]],
+            "is_serving": turns.is_serving(params["name"], present, record),
+        }
 
     contexts = [
         one["build"]["context"] for one in project_folder.workloads(config).values() if "build" in one
@@ -213,14 +200,14 @@ def run(module: AnsibleModule, folder: Path, root: Path) -> dict[str, Any]:
     has_script = "deploy.sh" in new or (
         "deploy.sh" not in changes.removed and (folder / "deploy.sh").exists()
     )
-    command = params["command"] or ("sh deploy.sh" if has_script else _WITHOUT_SCRIPT)
-    # A changed .env on the host alone also changes the configuration.
-    fingerprint = hashlib.sha256(json.dumps([config, params["services"], command]).encode()).hexdigest()
-    is_due = params["force"] or params["is_stopped"] or record["deployed"] != fingerprint
-    if not (is_due or changes.copied or changes.removed):
-        return {}
-    steps = [*(f"remove {name}" for name in changes.removed), *(f"copy {name}" for name in changes.copied)]
-    result = {"changed": True, "diff": {"prepared": "\n".join((*steps, f"run {command}"))}}
+    modes = {name: mode for name, mode in listed["modes"].items() if name in params["services"]}
+    script = params["command"] or ("sh deploy.sh" if has_script else "")
+    release = turns.Release(config, modes, script, params["remove_orphans"])
+    turn = turns.plan_turn(release, present, record, params, has_changes=any(changes[:2]))
+    result: dict[str, Any] = {"changed": turn.is_due}
+    if turn.is_due:
+        steps = [f"remove {name}" for name in changes.removed] + [f"copy {name}" for name in changes.copied]
+        result["diff"] = {"prepared": "\n".join((*steps, *(f"run {one}" for one in turn.commands)))}
     if module.check_mode:
         return result
 
@@ -229,23 +216,37 @@ def run(module: AnsibleModule, folder: Path, root: Path) -> dict[str, Any]:
         fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise ValueError(f"another deployment runs in {folder}: wait until it ends") from None
-    save(folder, record | {"data": data, "deployed": ""})
-    project_folder.apply(stage, folder, changes, {mount.source for mount in in_use})
-    record = {"files": {name: new[name] for name in new if name not in changes.kept}, "data": data}
-    save(folder, record | {"deployed": ""})
-    output = deploy(module, folder, command)
-    save(folder, record | {"deployed": fingerprint})
-    return result | {"notes": re.findall(r"^warning: (.*)", output, re.MULTILINE)}
+    if turn.is_due:
+        record |= {"data": data, "deployed": "", "is_first": turn.is_first}
+        save(folder, record)
+        project_folder.apply(stage, folder, changes, {mount["Source"] for mount in in_use})
+        record["files"] = {name: new[name] for name in new if name not in changes.kept}
+        save(folder, record)
+    try:
+        output = execute(module, folder, turn.commands)
+    except ProgramError as error:
+        if turn.may_fail:
+            return result | {"is_waiting": True}
+        headline, output = error.args
+        if params["later"] and params["step"] == "deploy":
+            later = ",".join(params["later"])
+            output += (
+                f"{later} has the former files: if this host needs the new ones, begin with --limit {later}"
+            )
+        raise ProgramError(headline, output) from None
+    if turn.is_due or turn.is_first:
+        deployed = release.fingerprint(containers(module))
+        save(folder, record | {"deployed": deployed, "is_first": turn.is_waiting})
+    return result | {"is_waiting": turn.is_waiting, "notes": re.findall(r"(?m)^warning: (.*)", output)}
 
 
 def main() -> None:
     names = {"type": "list", "elements": "str", "required": True}
-    flag = {"type": "bool", "default": False}
     module = host.start(
         {
-            **{key: {"required": True} for key in ("archive", "path", "name", "command", "env_file")},
-            **dict.fromkeys(("named", "placed", "services"), names),
-            **dict.fromkeys(("deploy", "force", "is_stopped"), flag),
+            **{key: {"required": True} for key in ("archive", "path", "name", "command", "env_file", "step")},
+            **dict.fromkeys(("named", "placed", "services", "later"), names),
+            **{key: {"type": "bool"} for key in ("force", "remove_orphans", "is_new", "is_first")},
         }
     )
     folder = Path(os.path.normpath(os.path.expanduser(module.params["path"])))
@@ -260,16 +261,17 @@ def main() -> None:
         try:
             unpack(module.params["archive"], stage)
             new = [str(path.relative_to(stage)) for path in stage.rglob("*")]
-            secrets = env_texts(stage, folder, names=[*new, *(os.listdir(folder) if folder.is_dir() else ())])
-            result = run(module, folder, root)
+            present = os.listdir(folder) if folder.is_dir() else ()
+            secrets = env_files.Secrets(env_texts(stage, folder, names=[*new, *present]))
+            result = run(module, folder, root, secrets)
         except (ValueError, OSError) as error:
             module.fail_json(msg=str(error))
         except ProgramError as error:
             headline, output = error.args
-            lines = env_files.masked(output, secrets).splitlines()[-_LAST_LINES:]
-            module.fail_json(msg="\n".join((headline, *lines)), changed=module.params["deploy"])
+            lines = secrets.masked(output).splitlines()[-_LAST_LINES:]
+            module.fail_json(msg="\n".join((headline, *lines)), changed=module.params["step"] != "check")
     for note in result.pop("notes", ()):
-        module.warn(env_files.masked(note, secrets))
+        module.warn(secrets.masked(note))
     module.exit_json(**result)
 
 

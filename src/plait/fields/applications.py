@@ -21,6 +21,7 @@ class PlacementRow(TypedDict):
 
     `stopped`: its containers that have ended, are paused, or have never started, except a job's that have
     finished with 0. `differs`: "image" or "configuration", if its replicas differ in that.
+    `data_paths`: the paths in its containers that have the data.
     """
 
     service: str
@@ -29,6 +30,7 @@ class PlacementRow(TypedDict):
     runs_on: list[str]
     containers: list[str]
     data_on: list[str]
+    data_paths: list[str]
     stopped: list[str]
     differs: list[str]
 
@@ -114,13 +116,15 @@ def _service_row(
     if service.mode is Mode.JOB:
         stopped -= {f"{one.name}@{one.host}" for one in records if one.state == EXITED and not one.exit_code}
     containers = {f"{port.shown_name}@{port.host}" for port in ports}
+    data = ServiceData(application, name)
     return {
         "service": name,
         "mode": str(service.mode),
         "belongs_to": list(service.hosts),
         "runs_on": sorted({*hosts_of(ports), *(record.host for record in running)}),
         "containers": sorted(containers.union(f"{record.name}@{record.host}" for record in running)),
-        "data_on": ServiceData(application, name).hosts,
+        "data_on": data.hosts,
+        "data_paths": sorted({path for copy in data.current for path in copy.paths}),
         "stopped": sorted(stopped),
         "differs": sorted({what for differs in variants(running).values() for what in differs}),
     }

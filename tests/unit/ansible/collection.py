@@ -12,7 +12,7 @@ _package.__path__ = [str(ROOT / "ansible/plugins")]
 
 plans = importlib.import_module("plait_collection.filter.plans")
 variables = importlib.import_module("plait_collection.filter.variables")
-release = importlib.import_module("plait_collection.module_utils.release")
+turns = importlib.import_module("plait_collection.module_utils.turns")
 certificates = importlib.import_module("plait_collection.module_utils.certificates")
 env_files = importlib.import_module("plait_collection.module_utils.env_files")
 options_file = importlib.import_module("plait_collection.module_utils.options_file")

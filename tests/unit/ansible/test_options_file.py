@@ -1,10 +1,9 @@
 """Ansible's block in plait.toml."""
 
-import re
 import tomllib
 
 import pytest
-from tests.unit.ansible.collection import ROOT, options_file
+from tests.unit.ansible.collection import options_file, variables
 
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
@@ -41,11 +40,17 @@ def test_an_option_with_another_owner_or_form_is_refused(options: dict, refusal:
         options_file.with_options(BY_HAND, options, of_cluster=["docker"])
 
 
-def test_the_role_passes_only_the_secrets_as_values_that_ansible_masks() -> None:
-    tasks = (ROOT / "ansible/roles/plait/tasks/main.yml").read_text()
-    (pattern,) = set(re.findall(r"(?:reject|select)attr\('key', 'search', '(.*?)'\)", tasks))
-    masked = {entry.name for entry in declared(Config) if re.search(pattern, entry.name)}
-    assert masked == set(options_file.SECRETS)
+def test_ansible_masks_only_the_secrets_and_the_keys_among_the_options() -> None:
+    options = variables.by_secrecy({entry.name: "value" for entry in declared(Config)})
+    assert set(options["secret"]) == {*options_file.SECRETS, "tls_key"}
+
+
+@pytest.mark.parametrize(
+    "options", [{"metadata_proxy": "http://nova:hush@h1:8775"}, {"metrics_password": "hush"}]
+)
+def test_a_url_s_password_and_a_misnamed_secret_are_masked(options: dict[str, str]) -> None:
+    assert variables.by_secrecy(options | {"a": "b"}) == {"secret": options, "plain": {"a": "b"}}
+    assert "hush" not in options_file.shown(options_file.with_options("", options))
 
 
 def test_the_diff_has_none_of_the_agent_s_secrets() -> None:

@@ -13,6 +13,7 @@ FRESH = {
     **dict.fromkeys(("name", "certified_name", "unfinished"), ""),
     **{key: [] for key in ("authorities", "members", "managers", "problems")},
     "hostname": "server",
+    "version": "0.6.0~20270101.120000",
 }
 SILENT = {"unreachable": True}
 
@@ -154,8 +155,8 @@ SHOP = {
     "name": "shop",
     "is_placed": True,
     "services": [
-        {"service": "db", "mode": "server", "belongs_to": ["h1"], "runs_on": ["h1"], "data_on": ["h1"]},
-        {"service": "api", "mode": "server", "belongs_to": ["h2"], "runs_on": [], "data_on": []},
+        {"service": "db", "belongs_to": ["h1"], "data_on": ["h1"], "data_paths": ["/db", "/logs"]},
+        {"service": "api", "belongs_to": ["h2"], "data_on": [], "data_paths": []},
     ],
 }
 
@@ -174,7 +175,7 @@ def test_a_first_deployment_places_by_the_cluster_s_names_in_the_placement_s_ord
 @pytest.mark.parametrize("placement", [{}, {"db": "a", "api": ["b"]}])
 def test_an_unchanged_placement_reaches_only_the_application_s_hosts(placement: dict) -> None:
     plan = deployment(placement, THREE | {"c": SILENT})
-    assert (plan["order"], plan["commands"], plan["stopped"]) == (["a", "b"], [], ["b"])
+    assert (plan["order"], plan["commands"], plan["is_new"]) == (["a", "b"], [], False)
 
 
 def test_a_host_that_loses_a_service_is_deployed_after_the_host_that_gains_it() -> None:
@@ -190,7 +191,7 @@ def test_a_limit_leaves_out_an_unreachable_host_and_keeps_its_placement() -> Non
 @pytest.mark.parametrize(
     ("placement", "states", "refusal"),
     [
-        ({"db": "b"}, THREE, "takes db from h1, which has its data"),
+        ({}, THREE | {"b": member("h2", version="0.5.0")}, "b has Plait 0.5.0, but this collection"),
         ({"api": "h2"}, THREE, "has api on 'h2': choose from a, b, c"),
         ({"api": []}, THREE, "has api on None"),
         ("api", THREE, "write it like"),
@@ -202,3 +203,45 @@ def test_a_limit_leaves_out_an_unreachable_host_and_keeps_its_placement() -> Non
 )
 def test_a_deployment_is_refused_before_any_change(placement: object, states: dict, refusal: str) -> None:
     assert refusal in deployment(placement, states)["refusal"]
+
+
+@pytest.mark.parametrize(
+    "states", [{"c": member("h3", version="0.5.0")}, {"b": member("h2", version="0.10.0")}]
+)
+def test_only_an_old_host_of_the_application_is_refused(states: dict) -> None:
+    assert deployment({}, THREE | states)["order"] == ["a", "b"]
+
+
+def check(*, is_serving: bool = True, **kinds: str) -> dict[str, Any]:
+    mounts = [{"service": "db", "path": f"/{name}", "kind": kind} for name, kind in kinds.items()]
+    return {"mounts": mounts, "is_serving": is_serving}
+
+
+@pytest.mark.parametrize(
+    ("checks", "paths"),
+    [
+        ([check(db="data", logs="data")], "/db, /logs"),
+        ([check(db="data", logs="no-data")], "/db"),
+        ([check(db="read-only", logs="no-data")], "/db"),
+        ([check(logs="no-data")], "/db"),
+        ([check(db="no-data", logs="no-data"), check(db="data", logs="no-data")], "/db"),
+    ],
+)
+def test_a_service_does_not_leave_its_data(checks: list, paths: str) -> None:
+    refusal = plans.checked_plan(deployment({"db": "b"}), checks)["refusal"]
+    assert f"takes db from h1, which has its data in {paths}: add db to plait_move" in refusal
+    assert "plait.no-data" in refusal
+
+
+def test_the_label_in_the_new_files_lets_a_service_leave() -> None:
+    assert "refusal" not in plans.checked_plan(deployment({"db": "b"}), [check(db="no-data", logs="no-data")])
+
+
+def test_a_service_that_keeps_its_host_may_get_another() -> None:
+    assert "refusal" not in plans.checked_plan(deployment({"db": ["a", "b"]}), [check(db="data")])
+
+
+@pytest.mark.parametrize(("serving", "is_first"), [((False, False), True), ((False, True), False)])
+def test_a_deployment_is_the_first_if_no_host_serves(serving: tuple, is_first: bool) -> None:
+    checks = [check(is_serving=is_serving) for is_serving in serving]
+    assert plans.checked_plan(deployment({}), checks)["is_first"] is is_first

@@ -42,87 +42,36 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-def bind(source: str, **more: Any) -> dict[str, Any]:
-    return {"type": "bind", "source": source, "target": "/target", **more}
+def mount(host_path: str, kind: str = "data", service: str = "app") -> dict[str, str]:
+    return {"service": service, "host_path": host_path, "kind": kind}
 
 
-def data_of(*services: dict[str, Any], former: Sequence[str] = (), **config: Any) -> list[str]:
-    mounts = project_folder.mounts_in({"services": dict(enumerate(services)), **config}, "/srv/shop")
-    return project_folder.data_paths("/srv/shop", [*mounts], former)
+def data_of(*mounts: dict[str, str], former: Sequence[str] = ()) -> list[str]:
+    return project_folder.data_paths("/srv/shop", mounts, former)
 
 
-def test_writable_mounts_in_the_folder_are_data() -> None:
-    volumes = [bind("/srv/shop/db"), bind("/srv/shop/site", read_only=True), bind("/srv/shop2/db")]
-    volumes += [{"type": "volume", "source": name, "target": "/v"} for name in ("bound", "plain")]
-    named = {"bound": {"driver_opts": {"device": "/srv/shop/files"}}, "plain": None}
-    assert data_of({"volumes": volumes}, volumes=named) == ["db", "files"]
-
-
-@pytest.mark.parametrize("label", ["/target", "./logs", "/other, ./logs:/target"])
-def test_the_label_declares_a_path_as_no_data(label: str) -> None:
-    assert data_of({"volumes": [bind("/srv/shop/logs")], "labels": {"plait.no-data": label}}) == []
-
-
-def test_a_job_and_a_hook_make_a_path_data() -> None:
-    web = {"volumes": [bind("/srv/shop/certs", read_only=True)]}
-    assert data_of(web, jobs={"renew": {"volumes": [bind("/srv/shop/certs")]}}) == ["certs"]
-    assert data_of(web | {"pre_start": [{"volumes": [bind("/srv/shop/certs")]}]}) == ["certs"]
-
-
-@pytest.mark.parametrize(
-    ("label", "data"), [("/target", ["seed"]), ("pre_start/target", ["logs"]), ("./seed", ["logs"])]
-)
-def test_the_label_tells_a_hook_s_mount_from_its_service_s(label: str, data: list[str]) -> None:
-    service = {"volumes": [bind("/srv/shop/logs")], "pre_start": [{"volumes": [bind("/srv/shop/seed")]}]}
-    assert data_of(service | {"labels": {"plait.no-data": label}}) == data
+def test_plait_s_data_in_the_folder_is_protected() -> None:
+    others = mount("/srv/shop/db", "read-only"), mount("/srv/shop/logs", "no-data")
+    assert data_of(mount("/srv/shop/db"), mount("/srv/shop2/other"), mount(""), *others) == ["db"]
 
 
 def test_a_host_needs_the_paths_of_its_own_jobs_and_hooks() -> None:
-    jobs = {name: {"volumes": [bind(f"/{name}")]} for name in ("own", "other")}
+    mounts = [mount(f"/{name}", service=name) for name in ("own", "other")]
     services = {"web": {"pre_start": [{"secrets": [{"source": "key"}]}]}}
-    config = {"services": services, "jobs": jobs, "secrets": {"key": {"file": "/key"}}}
-    assert project_folder.paths_of(config, ["web", "own"], "/srv/shop") == {"/key", "/own"}
-
-
-def test_only_a_job_with_a_schedule_or_data_needs_a_host() -> None:
-    manual = {"triggers": {"manual": True}}
-    jobs = {
-        "migrate": manual | {"volumes": [bind("/srv/shop/sql", read_only=True)]},
-        "report": {"triggers": {"schedule": [{"cron": "0 3 * * *"}]}},
-        "renew": manual | {"volumes": [bind("/srv/shop/certs")]},
-        "check": manual | {"volumes": [bind("/srv/shop/certs/live", read_only=True)]},
-        "dump": manual
-        | {"volumes": [{"type": "volume", "source": "db", "target": "/db", "read_only": True}]},
-    }
-    config = {"services": {"web": {}, "db": {}}, "jobs": jobs}
-    assert project_folder.unplaced(config, ["web"], "/srv/shop") == ["db", "report", "renew", "check", "dump"]
-
-
-@pytest.mark.parametrize(
-    "tie",
-    [
-        {"volumes_from": ["db:ro"]},
-        {"network_mode": "service:db"},
-        {"pid": "service:db"},
-        {"depends_on": {"queue": {}}},
-    ],
-)
-def test_a_job_that_is_tied_to_a_service_needs_a_host(tie: dict) -> None:
-    manual = {"triggers": {"manual": True}, "depends_on": {"db": {}}, "ipc": "host"}
-    services = {"db": {}, "queue": {"provider": {"type": "managed"}}}
-    config = {"services": services, "jobs": {"free": manual, "tied": manual | tie}}
-    assert project_folder.unplaced(config, services, "/srv/shop") == ["tied"]
+    config = {"services": services, "secrets": {"key": {"file": "/key"}}}
+    assert project_folder.paths_of(config, mounts, ["web", "own"]) == {"/key", "/own"}
 
 
 def test_a_path_stays_data_until_the_files_say_otherwise() -> None:
-    former = ["/srv/shop/db", "/srv/shop/site", "/"]
-    assert data_of({"volumes": [bind("/srv/shop/site", read_only=True)]}, former=former) == ["db"]
+    former = ["/srv/shop/db", "/srv/shop/site", "/srv/shop/logs", "/"]
+    mounts = mount("/srv/shop/site", "read-only"), mount("/srv/shop/logs", "no-data")
+    assert data_of(*mounts, former=former) == ["db"]
 
 
 @pytest.mark.parametrize("source", ["/srv/shop", "/srv"])
 def test_a_project_that_is_all_data_is_refused(source: str) -> None:
     with pytest.raises(ValueError, match="the whole project is data"):
-        data_of({"volumes": [bind(source)]})
+        data_of(mount(source))
 
 
 def test_a_second_deployment_changes_nothing(host: Host) -> None:
@@ -280,9 +229,11 @@ def test_only_the_owner_reads_the_env_files_that_no_container_needs(tmp_path: Pa
     names = [*private, *needed, ".env.example", "env.py"]
     for name in names:
         (write(tmp_path, {name: ""}) / name).chmod(0o644)
-    service = {"volumes": [bind("/srv/shop/a.env", read_only=True)], "secrets": [{"source": "b"}]}
-    config = {"services": {"app": service}, "secrets": {"b": {"file": "/srv/shop/b.env"}}}
-    mounted = project_folder.paths_of(config, ["app"], "/srv/shop")
+    config = {
+        "services": {"app": {"secrets": [{"source": "b"}]}},
+        "secrets": {"b": {"file": "/srv/shop/b.env"}},
+    }
+    mounted = project_folder.paths_of(config, [mount("/srv/shop/a.env", "read-only")], ["app"])
     source = laptop.env_files_name(project(tmp_path, env_file=str(tmp_path / "live")))
     readable = project_folder.protect_env_files(
         tmp_path, Path("/srv/shop"), source, mounted, ["/srv/shop/app"]

@@ -27,8 +27,8 @@
 
 - name: Write the agent's options
   plait.cluster.options:
-    options: "{{ plait_options | dict2items | rejectattr('key', 'search', 'secret|token') | items2dict }}"
-    secrets: "{{ plait_options | dict2items | selectattr('key', 'search', 'secret|token') | items2dict }}"
+    options: "{{ (plait_options | plait.cluster.by_secrecy).plain }}"
+    secrets: "{{ (plait_options | plait.cluster.by_secrecy).secret }}"
 
 - name: Create the cluster
   plait.cluster.membership:

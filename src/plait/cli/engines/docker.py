@@ -242,6 +242,26 @@ def move(
     session.send(Result(answer, [Table(rows, Columns(columns))]))
 
 
+@local_command("plait docker mounts", group=docker)
+def mounts(session: Session) -> None:
+    """List the mounts of this folder's Compose project, and show which of them are data.
+
+    Every writable mount is data, unless the label plait.no-data lists it. The command changes nothing, and
+    needs no agent, so a script can ask it about new files before it copies them over the old ones.
+    """
+    from plait.docker.compose.client import find_compose
+    from plait.docker.compose.folder import find_folder
+    from plait.docker.compose.mount_list import listed_mounts
+    from plait.docker.compose.placing import mode_of
+    from plait.docker.compose.reading import read_files
+
+    project = read_files(find_folder(find_compose(Path())), session)
+    rows = [mount._asdict() for mount in sorted(listed_mounts(project))]
+    modes = {name: str(mode_of(project.config, name, has_port=True)) for name in project.config.services}
+    table = Table(rows, Columns(("service", "path", "source", "kind"), wide=("host_path",)))
+    session.send(Result({"name": project.config.name, "modes": modes, "mounts": rows}, [table]))
+
+
 @docker.command(
     epilog=examples(
         "plait docker override > compose.plait.yaml",

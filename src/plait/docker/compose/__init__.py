@@ -10,6 +10,7 @@ request    the user's arguments
 decision   the services of this host, with all refusals and warnings; it uses those up to grants
 placing    the application that a move stores
 declarations  the label plait.no-data, and the facts about volumes in that application
+mount_list  the mounts that are data, for `plait docker mounts`
 handover   the data guard: the data that it takes over from another machine
 switches   the same on one host, if the files give a path another source
 sharing    the same for services that share a volume

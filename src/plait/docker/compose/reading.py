@@ -129,6 +129,24 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     return with_contents(project, clients), replace(clients, texts=texts)
 
 
+def read_files(folder: ProjectFolder, caller: Caller) -> Project:
+    """Return a project with only its files and this host's images, for which no agent has to run."""
+    clients = Clients(caller, find_compose(folder.path).with_options(*folder.options()), users_engine)
+    config = clients.compose.config()
+    project = Project(
+        config=config,
+        files=folder.state(),
+        active=frozenset(),
+        containers=(),
+        networks={},
+        images={},
+        hashes={},
+        agent=None,
+        volatile=_volatile(config),
+    )
+    return with_images(project, clients)
+
+
 def _connect(caller: Caller, compose: Compose, config: Config) -> tuple[HostState | None, Clients]:
     """Choose the Docker by the rules of `net/docker/selection.py`."""
     try:

@@ -1,0 +1,106 @@
+"""The commands that a host runs in its turn of a deployment. Plait judges their result. Pure.
+
+Rule 1: a host is deployed unless its files, settings and containers are as a deployment has left them.
+Rule 2: in the step `deploy`, the hosts take turns, and a failure keeps the release from the later ones.
+Rule 3: a first deployment replaces nothing, and an unchanged host gets nothing. Their failure may be a later
+host's, so it waits for the step `finish`, which follows the last host's turn.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from .project_folder import workloads
+
+Container = Mapping[str, Any]
+"""An entry of `docker inspect`."""
+
+_DEPLOY = "plait docker deploy"
+
+
+def _label(container: Container, name: str) -> str:
+    return (container["Config"]["Labels"] or {}).get(f"com.docker.compose.{name}", "")
+
+
+def _of_project(name: str, present: Iterable[Container]) -> list[Container]:
+    return [one for one in present if _label(one, "project") == name and _label(one, "oneoff") != "True"]
+
+
+class Release(NamedTuple):
+    """`modes`: those of this host's services in `plait docker mounts`. `script`: the user's command."""
+
+    config: Mapping[str, Any]
+    modes: Mapping[str, str]
+    script: str
+    removes_orphans: bool
+
+    @property
+    def _needed(self) -> set[str]:
+        """The containers of a scheduled job or an optional service come and go without a deployment."""
+        return {
+            name
+            for name in self.config.get("services") or ()
+            if self.modes.get(name, "optional") != "optional"
+        }
+
+    def _containers(self, present: Iterable[Container]) -> list[tuple[str, Container]]:
+        return [(_label(one, "service"), one) for one in _of_project(self.config["name"], present)]
+
+    def fingerprint(self, present: Iterable[Container]) -> str:
+        own = ((name, one) for name, one in self._containers(present) if name in self._needed)
+        made = {(name, _label(one, "config-hash"), one["Image"]) for name, one in own}
+        return hashlib.sha256(json.dumps([self, sorted(made)]).encode()).hexdigest()
+
+    def is_up(self, present: Iterable[Container]) -> bool:
+        """Whether each server runs, and each other service runs or has ended with status 0."""
+        states = [(name, one["State"]) for name, one in self._containers(present)]
+        running = {name for name, state in states if state["Status"] == "running"}
+        ended = {name for name, state in states if state["Status"] == "exited" and not state["ExitCode"]}
+        return all(name in ended and self.modes[name] == "job" for name in self._needed - running)
+
+    def has_orphans(self, present: Iterable[Container]) -> bool:
+        return any(name not in workloads(self.config) for name, _ in self._containers(present))
+
+
+class Turn(NamedTuple):
+    """`is_due`: the host is deployed. `is_waiting`: it is judged later. `may_fail`: see rule 3."""
+
+    commands: list[str]
+    is_due: bool
+    is_first: bool
+    is_waiting: bool
+    may_fail: bool
+
+
+def is_serving(name: str, present: Iterable[Container], record: Mapping[str, Any]) -> bool:
+    """Whether a project runs here, and not only since a first deployment that has never passed."""
+    return not record.get("is_first") and any(one["State"]["Running"] for one in _of_project(name, present))
+
+
+def plan_turn(
+    release: Release,
+    present: Sequence[Container],
+    record: Mapping[str, Any],
+    params: Mapping[str, Any],
+    *,
+    has_changes: bool,
+) -> Turn:
+    """`params`: the module's. `has_changes`: its folder differs from the laptop's."""
+    is_last, is_first = params["step"] == "finish", bool(params["is_first"] or record.get("is_first"))
+    is_asked = (
+        params["force"] or params["is_new"] or (release.removes_orphans and release.has_orphans(present))
+    )
+    is_as_left = record["deployed"] == release.fingerprint(present) and release.is_up(present)
+    is_due = has_changes or not is_as_left or bool(is_asked and not is_last)
+    is_waiting = is_first and not is_last
+    commands = []
+    if is_due and is_first:
+        # Docker would wait for up to a minute before it tries these again.
+        own = _of_project(release.config["name"], present)
+        commands += [f"docker restart {one['Id']} || true" for one in own if one["State"]["Restarting"]]
+    if is_due:
+        commands.append(release.script or (f"{_DEPLOY} --no-verify" if is_waiting else _DEPLOY))
+    if not is_waiting and (release.script or not is_due):
+        commands.append(f"{_DEPLOY} --verify-only")
+    return Turn(commands, is_due, is_first, is_waiting, may_fail=not is_last and (is_first or not is_due))
