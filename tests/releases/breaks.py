@@ -26,6 +26,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Name the services in a first move that joins a project which runs on this host already": (),
     "Name a Compose `provider` on each host of its dependents": (),
     "Give a host to each of Compose's `jobs` that has a schedule or data": (),
+    "Run `plait.cluster.upgrade` before the next `plait.cluster.deploy`": (),
     "Swap a host's services by `--remove` and then `--add`": (),
     "Run `docker compose up -d` after `plait docker move --undo`": (),
     "Create Docker networks without IPv6 on a host that boots with `ipv6.disable=1`": (),
