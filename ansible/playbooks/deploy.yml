@@ -93,18 +93,18 @@
       register: plait_deployed
 
 # The last host comes first, because a host that could not start has lacked the services of later ones.
-- name: Judge the hosts that have waited for the others
+- name: Judge all hosts
   hosts: plait_deploy_queue
   order: reverse_inventory
   become: true
   gather_facts: false
   vars_files: [../roles/plait/vars/main.yml]
   tasks:
-    - name: Finish the deployment, and judge it
+    - name: Finish a first deployment, and judge the host
       plait.cluster.project:
         project: *project
         plan: "{{ plait_plan }}"
         checked: "{{ plait_checked }}"
-        step: finish
-      when: plait_deployed.is_waiting | default(false)
+        step: "{{ 'finish' if plait_deployed.is_waiting | default(false) else 'judge' }}"
+      when: not ansible_check_mode
       throttle: 1

@@ -21,13 +21,14 @@ class ActionModule(ActionBase):
                 str(name) for name in (project[key] if isinstance(project[key], list) else [project[key]])
             ]
         try:
-            if checked := self._task.args.get("checked"):
-                with self._decrypted(laptop.project_files(project, checked["left_out"])) as files:
+            if self._task.args["step"] in ("deploy", "finish"):
+                left_out = self._task.args["checked"]["left_out"]
+                with self._decrypted(laptop.project_files(project, left_out)) as files:
                     return self._send(files, project, task_vars)
             files = laptop.project_files(project)
             with self._decrypted(files) as readable:
                 result = self._send(laptop.settings_among(readable), project, task_vars)
-            if not result.get("failed"):
+            if "data" in result:
                 laptop.check_links(files, result["lacking_targets"])
                 result["left_out"] = laptop.data_to_leave_out(files, result["data"], project["seed"])
             return result

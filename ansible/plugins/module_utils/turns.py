@@ -2,8 +2,9 @@
 
 Rule 1: a host is deployed unless its files, settings and containers are as a deployment has left them.
 Rule 2: in the step `deploy`, the hosts take turns, and a failure keeps the release from the later ones.
-Rule 3: a first deployment replaces nothing, and an unchanged host gets nothing. Their failure may be a later
-host's, so it waits for the step `finish`, which follows the last host's turn.
+Rule 3: a first deployment replaces nothing, and its failure may be due to a later host. So it is judged, and
+repeated if necessary, only in the step `finish`, which follows the last host's turn.
+Rule 4: all other hosts end with the step `judge`, because a later host's release may have broken their sites.
 """
 
 import hashlib
@@ -17,6 +18,7 @@ Container = Mapping[str, Any]
 """An entry of `docker inspect`."""
 
 _DEPLOY = "plait docker deploy"
+JUDGE = f"{_DEPLOY} --verify-only"
 
 
 def _label(container: Container, name: str) -> str:
@@ -64,13 +66,12 @@ class Release(NamedTuple):
 
 
 class Turn(NamedTuple):
-    """`is_due`: the host is deployed. `is_waiting`: it is judged later. `may_fail`: see rule 3."""
+    """`is_due`: the host is deployed. `is_waiting`: it waits for the step `finish`."""
 
     commands: list[str]
     is_due: bool
     is_first: bool
     is_waiting: bool
-    may_fail: bool
 
 
 def is_serving(name: str, present: Iterable[Container], record: Mapping[str, Any]) -> bool:
@@ -101,6 +102,6 @@ def plan_turn(
         commands += [f"docker restart {one['Id']} || true" for one in own if one["State"]["Restarting"]]
     if is_due:
         commands.append(release.script or (f"{_DEPLOY} --no-verify" if is_waiting else _DEPLOY))
-    if not is_waiting and (release.script or not is_due):
-        commands.append(f"{_DEPLOY} --verify-only")
-    return Turn(commands, is_due, is_first, is_waiting, may_fail=not is_last and (is_first or not is_due))
+    if not is_waiting and (release.script if is_due else is_last):
+        commands.append(JUDGE)
+    return Turn(commands, is_due, is_first, is_waiting)

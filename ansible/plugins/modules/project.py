@@ -163,6 +163,8 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
     shutil.copytree(stage, Path(f"{root}-read{folder}"), symlinks=True, copy_function=os.link)
     config, listed = read_project(module, Path(f"{root}-read"), folder, record["files"])
     secrets.add_project(config["name"], project_folder.workloads(config))
+    if params["step"] == "judge":
+        return {"output": execute(module, folder, [turns.JUDGE])}
     check_services(config, listed["modes"], params)
     in_use = [mount for container in present for mount in container["Mounts"] if mount["Type"] == "bind"]
     former = [mount["Source"] for mount in in_use if mount["RW"]]
@@ -208,7 +210,7 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
     if turn.is_due:
         steps = [f"remove {name}" for name in changes.removed] + [f"copy {name}" for name in changes.copied]
         result["diff"] = {"prepared": "\n".join((*steps, *(f"run {one}" for one in turn.commands)))}
-    if module.check_mode:
+    if module.check_mode or not (turn.is_due or turn.is_first):
         return result
 
     folder.mkdir(parents=True, exist_ok=True)
@@ -225,7 +227,7 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
     try:
         output = execute(module, folder, turn.commands)
     except ProgramError as error:
-        if turn.may_fail:
+        if turn.is_waiting:
             return result | {"is_waiting": True}
         headline, output = error.args
         if params["later"] and params["step"] == "deploy":
@@ -234,10 +236,8 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
                 f"{later} has the former files: if this host needs the new ones, begin with --limit {later}"
             )
         raise ProgramError(headline, output) from None
-    if turn.is_due or turn.is_first:
-        deployed = release.fingerprint(containers(module))
-        save(folder, record | {"deployed": deployed, "is_first": turn.is_waiting})
-    return result | {"is_waiting": turn.is_waiting, "notes": re.findall(r"(?m)^warning: (.*)", output)}
+    save(folder, record | {"deployed": release.fingerprint(containers(module)), "is_first": turn.is_waiting})
+    return result | {"is_waiting": turn.is_waiting, "output": output}
 
 
 def main() -> None:
@@ -269,8 +269,10 @@ def main() -> None:
         except ProgramError as error:
             headline, output = error.args
             lines = secrets.masked(output).splitlines()[-_LAST_LINES:]
-            module.fail_json(msg="\n".join((headline, *lines)), changed=module.params["step"] != "check")
-    for note in result.pop("notes", ()):
+            module.fail_json(
+                msg="\n".join((headline, *lines)), changed=module.params["step"] in ("deploy", "finish")
+            )
+    for note in re.findall(r"(?m)^warning: (.*)", result.pop("output", "")):
         module.warn(secrets.masked(note))
     module.exit_json(**result)
 

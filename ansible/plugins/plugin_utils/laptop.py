@@ -124,7 +124,8 @@ def data_to_leave_out(
         if not exists and has_files:
             raise ValueError(
                 f"{name!r} is data, because a service can write to it, and this host lacks it: add it to "
-                "plait_seed to begin with your copy, or to plait_exclude to begin without; or mount it :ro"
+                "plait_seed to begin with your copy, or to plait_exclude to begin without; or mount it :ro; "
+                "for logs or a cache, also list it in the service's label plait.no-data"
             )
     return left_out
 

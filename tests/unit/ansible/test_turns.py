@@ -43,10 +43,9 @@ def turn(*present: Any, script: str = "", has_changes: bool = False, record: Any
     ],
 )
 @pytest.mark.parametrize("script", ["", "sh deploy.sh"])
-def test_an_unchanged_host_is_only_judged(other: Any, script: str) -> None:
+def test_an_unchanged_host_is_not_deployed(other: Any, script: str) -> None:
     unchanged = turn(WEB, INIT, other, script=script)
-    assert (unchanged.is_due, unchanged.commands, unchanged.may_fail) == (False, [JUDGE], True)
-    assert not turn(WEB, INIT, other, script=script, step="finish").may_fail
+    assert (unchanged.is_due, unchanged.commands) == (False, [])
 
 
 @pytest.mark.parametrize(
@@ -77,7 +76,7 @@ def test_a_host_is_deployed_if_its_containers_differ(present: list) -> None:
 )
 def test_a_failed_release_stops_at_its_first_host(reason: dict) -> None:
     release = turn(WEB, INIT, container("orphan"), **reason)
-    assert (release.commands, release.may_fail, release.is_waiting) == ([DEPLOY], False, False)
+    assert (release.commands, release.is_waiting) == ([DEPLOY], False)
 
 
 def test_plait_s_judge_follows_a_script() -> None:
@@ -90,9 +89,9 @@ def test_a_first_deployment_is_judged_after_all_hosts_have_started(
     first: dict, script: str, command: str
 ) -> None:
     start = turn(script=script, **first)
-    assert (start.commands, start.may_fail, start.is_waiting) == ([command], True, True)
+    assert (start.commands, start.is_waiting) == ([command], True)
     finish = turn(WEB, INIT, script=script, step="finish", is_new=True, **first)
-    assert (finish.commands, finish.may_fail, finish.is_waiting) == ([JUDGE], False, False)
+    assert (finish.commands, finish.is_waiting) == ([JUDGE], False)
 
 
 def test_a_first_deployment_starts_again_what_has_lacked_a_later_host() -> None:
