@@ -36,6 +36,7 @@ from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.stored_view import Stored
 from plait.model import spelling
 from plait.model.checks import Invalid
+from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
 from plait.model.health import fault_kinds
 from plait.model.routing.external import AT_FLOATING, FloatingAddress, Publication
@@ -176,8 +177,8 @@ class _IngressCheck:
         if floating.router is not None:
             return await self._to_router_floating_ip(network, floating, floating.router)
         if floating.port is None or floating.inside is None or floating.port_network is None:
-            remedy = f"'plait floating assign {floating.name} PORT' assigns it"
-            return f"{description} is not assigned to a port: {remedy}"
+            command = f"plait floating assign {floating.name} PORT{project_option(floating.project)}"
+            return f"{description} is not assigned to a port: '{command}' assigns it"
         if not (ports := await records.read(Port, [keys.port(floating.port_network, floating.port)])):
             return f"{description} is assigned to a port that is deleted"
         if floating.inside in ports[0].shared_ips:
@@ -199,7 +200,8 @@ class _IngressCheck:
         if (reason := self._at_gateway_host(router)) or entering.protocol is Protocol.ICMP:
             return reason
         at, holder = f"floating IP {floating.address}", f"{AT_FLOATING}{floating.id}"
-        remedy = f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'"
+        options = f"--address {floating.address}{project_option(floating.project)}"
+        remedy = f"'plait publish PORT {entering.number}/{entering.protocol} {options}'"
         return await self._by_number(network, (holder,), at=at, remedy=remedy)
 
     async def _at_snat_address(self, network: Network, host: str) -> str:

@@ -6,6 +6,7 @@ be temporary, and the store does not learn when it expires.
 
 from collections.abc import Mapping
 
+from plait.model.compose.applications import project_option
 from plait.model.entities import Port
 
 
@@ -15,7 +16,8 @@ def missing_address(port: Port, address: str, instead: str, subnets: Mapping[str
     `subnets` are names by id.
     """
     subnet = next((fixed.subnet for fixed in port.addresses if fixed.address == address), "")
-    remedy = f"'plait subnet set {subnets.get(subnet, subnet)} --ipv6-mode stateful' gives it that one"
+    options = f"--ipv6-mode stateful{project_option(port.project)}"
+    remedy = f"'plait subnet set {subnets.get(subnet, subnet)} {options}' gives it that one"
     return (
         f"the endpoint of port {port.name!r} uses {instead} instead of {address}, "
         f"to which services, floating IPs and published ports forward: {remedy}"

@@ -8,6 +8,7 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
+from plait.model.compose.applications import project_option
 from plait.model.engines.docker import free_group_name
 from plait.model.entities import Health, Port
 from plait.model.health.fault_kinds import (
@@ -74,9 +75,8 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
             # An existing group of the workload's name may close it.
             taken = stored.below(keys.name.prefix(Group.kind, named.project))
             name = free_group_name(named.workload, taken)
-            commands.append(
-                f"plait group create {name} --isolated --ingress allow --container {named.workload}"
-            )
+            member = f"--container {named.workload}{project_option(named.project)}"
+            commands.append(f"plait group create {name} --isolated --ingress allow {member}")
             option = f"--group {name}"
         commands.append(_add_rule(stored, judgement, attempt, option))
     return f"'{' && '.join(dict.fromkeys(commands))}' allows it{''.join(notes)}"
@@ -109,15 +109,16 @@ def _deciding_group(stored: Stored, denial: Judgement) -> str:
 def _instead_of_rule(stored: Stored, denial: Judgement) -> str:
     """Return the remedy for a denial that no new rule overrides; "" if one does."""
     rule, name = denial.rule, _deciding_group(stored, denial)
+    project = project_option(denial.port.project)
     if name == CLOSED:
         return f"no rule opens the port while {denial.port.why_closed}"
     if rule is None and denial.port.pod is not None and name.startswith(KUBERNETES):
         return by_network_policy(denial.port.pod, denial.direction)
     if rule is not None and rule.remote_group is not None and pair_policy(rule) is not None:
         other = stored.name_of("group", rule.remote_group)
-        return f"'plait connect {name} {other}' lets them reach each other"
+        return f"'plait connect {name} {other}{project}' lets them reach each other"
     if rule is not None and rule.priority == MAX_PRIORITY:
-        return f"'plait rule remove {name} {rule.name}' removes that rule"
+        return f"'plait rule remove {name} {rule.name}{project}' removes that rule"
     return ""
 
 
@@ -128,7 +129,7 @@ def _add_rule(stored: Stored, denial: Judgement, attempt: Attempt, peer_option: 
         *([] if rule is None else [f"--priority {rule.priority + 1}"]),
         f"--protocol {attempt.protocol}",
         *([f"--port {attempt.number}"] if attempt.protocol.has_ports else []),
-        peer_option,
+        peer_option + project_option(denial.port.project),
     ]
     return f"plait rule add {_deciding_group(stored, denial)} {' '.join(options)}"
 
@@ -151,10 +152,10 @@ def by_network_policy(pod: str, direction: Direction) -> str:
 def route(path: PacketPath, target: str) -> str:
     """Return how a router gets a route to `target`, to which `path` found none."""
     assert path.router is not None
-    name = path.router.name
+    name, project = path.router.name, project_option(path.router.project)
     return path.explanation or (
-        f"'plait router route add {name} {target} --next-hop ADDRESS' adds a route, and "
-        f"'plait router set-gateway {name} NETWORK' an external gateway"
+        f"'plait router route add {name} {target} --next-hop ADDRESS{project}' adds a route, and "
+        f"'plait router set-gateway {name} NETWORK{project}' an external gateway"
     )
 
 
@@ -180,7 +181,7 @@ def join(stored: Stored, one: Port, other: Port) -> str:
     if any(prefix.overlaps(theirs) for prefix in near for theirs in far):
         return "a router joins networks, but these have overlapping subnets: give one of them another subnet"
     names = " ".join(f"--network {network.name}" for network in ends)
-    return f"'plait router interface add ROUTER {names}' joins them"
+    return f"'plait router interface add ROUTER {names}{project_option(one.project)}' joins them"
 
 
 class Reports:

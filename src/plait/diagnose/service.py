@@ -15,6 +15,7 @@ from plait.diagnose.to_outside import guard, no_return_route
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.services.service_state import BackendState, ServiceState, state_of
+from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port, ReachMode
 from plait.model.routing.external import Publication
 from plait.model.routing.host_uplink import addresses_of, is_host_uplink, version_of
@@ -248,7 +249,8 @@ def _judge_backends(
 def _explain_failure(service: Service, choices: list[BackendChoice], attempt: Attempt) -> str:
     chosen = [choice for choice in choices if choice.attempt is not None]
     if not choices:
-        return f"service {service.name!r} has no backends: 'plait backend add {service.name} PORT' adds one"
+        command = f"plait backend add {service.name} PORT{project_option(service.project)}"
+        return f"service {service.name!r} has no backends: '{command}' adds one"
     if not chosen:
         why = "; ".join(_explain_skipped(choice, attempt) for choice in choices[:3])
         more = "; ..." if len(choices) > 3 else ""

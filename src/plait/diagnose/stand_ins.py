@@ -9,10 +9,13 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from plait.intent import Intent
+from plait.intent.cluster.containers import read_containers
+from plait.intent.errors import Ambiguous, some
 from plait.intent.lookup import names
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.policy.workloads import groups_by_workload
 from plait.model import checks
+from plait.model.engines.container_records import RUNNING
 from plait.model.engines.containers import CONTAINER
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.security.policy import Group
@@ -44,8 +47,16 @@ def is_stand_in(port: Port) -> bool:
     return port.id.startswith(_STAND_IN)
 
 
+def absent_name(port: Port) -> str:
+    """Return the service or container that a stand-in replaces."""
+    return (port.namespace or "").removeprefix(_STAND_IN)
+
+
 class StandInLookup(PortLookup):
-    """Also resolves a service without a container, if its application or a security group names it."""
+    """Also resolves a service by its own name, a stopped container of Compose, and a service without one.
+
+    The last must be named by its application or by a security group.
+    """
 
     def __init__(self, store: Store, project: str) -> None:
         super().__init__(store, project)
@@ -53,16 +64,31 @@ class StandInLookup(PortLookup):
         self._lent: set[FixedAddress] = set()
 
     async def of_containers(self, ref: str) -> list[Port]:
-        workload = ref.removeprefix(CONTAINER)
+        name = ref.removeprefix(CONTAINER)
         running = await super().of_containers(ref)
-        if running or "/" not in workload or not checks.is_workload(workload):
+        if running or not checks.is_workload(name):
             return running
+        known = await read_containers(self._store, project=self._project)
+        stopped = (record for record in known.records if record.application and record.state != RUNNING)
+        containers = {record.name: f"{record.application}/{record.service}" for record in stopped}
+        if name in containers:
+            ports = await self._stand_ins(containers[name], is_known=True)
+            return [replace(port, namespace=_STAND_IN + name) for port in ports]
+        if "/" in name:
+            return await self._stand_ins(name, is_known=name in containers.values())
+        workloads = {*containers.values(), *(port.workload or "" for port in await self.all())}
+        named = sorted(workload for workload in workloads if workload.partition("/")[2] == name)
+        if named[1:]:
+            raise Ambiguous(f"{name!r} means {some('service', named)}", "name one of them")
+        return await self.of_containers(named[0]) if named else []
+
+    async def _stand_ins(self, workload: str, *, is_known: bool) -> list[Port]:
         store, project = self._store, self._project
         name, _, service_name = workload.partition("/")
         application = await self._intent.applications.named(name)
         service = application.service_named(service_name) if application else None
         groups = [*(await groups_by_workload(store, project)).get(workload, ())]
-        if service is None and not groups:
+        if service is None and not groups and not is_known:
             return []
         siblings = [port for port in await self.all() if port.application == name]
         networks, hosts = {port.network for port in siblings}, [port.host for port in siblings]

@@ -26,6 +26,7 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.services.service_spec import TASKS
 from plait.model.checks import Invalid
+from plait.model.compose.applications import project_option
 from plait.model.engines.containers import PORT
 from plait.model.engines.docker import DockerNetwork, is_of_docker
 from plait.model.entities import MORE_ALIASES, Network, Port
@@ -69,10 +70,11 @@ async def resolve(reading: ViewReader, store: Store, project: str, sender: Port,
     if (resolved := await _resolve_dns_name(reading, store, sender, target)) is not None:
         return msgspec.structs.replace(resolved, is_by_dns=True)
     if in_project is None:
+        option = project_option(project)
         raise NotFound(
             f"there is no port {target!r} in project {project!r}, no service, and no such name for port "
             f"{sender.name!r}",
-            "'plait port list' and 'plait service list' show those that exist",
+            f"'plait port list{option}' and 'plait service list{option}' show those that exist",
             SoughtName(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
     return in_project
@@ -272,9 +274,11 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
     ):
         return asked._replace(address=direct[0], closed=closed)
     at = f" at {asked.number}/{asked.protocol}" if asked.number else ""
+    option = project_option(target.project)
     raise IntentError(
         f"{target.kind} {name!r} is not published{at} on an IPv{version} address of a living host",
-        closed or "'plait published list' shows the published ports, and 'plait publish' adds one",
+        closed
+        or f"'plait published list{option}' shows the published ports, and 'plait publish{option}' adds one",
     )
 
 

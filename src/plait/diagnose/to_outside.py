@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
+from plait.model.compose.applications import project_option
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.networks.host_address import METADATA_V4
 from plait.model.routing.external import FloatingAddress, RouterGateway, is_unique_local, ours
@@ -215,8 +216,9 @@ def _explain_not_served(stored: Stored, router: Router, sender: Port, source: st
     is_served = any(interface.network == sender.network for interface in served)
     if is_served and (not gateway_hosts(router) or route_in(topology, router, source) is not None):
         return ""
-    remedy = f"'plait router route add {router.name} PREFIX --next-hop ADDRESS' adds one"
-    return f"router {router.name!r} has no route back to {source}: {remedy}"
+    project = project_option(router.project)
+    command = f"plait router route add {router.name} PREFIX --next-hop ADDRESS{project}"
+    return f"router {router.name!r} has no route back to {source}: '{command}' adds one"
 
 
 def _is_translated_to_ours(
@@ -313,7 +315,8 @@ def no_return_route(stored: Stored, network: Network, port: Port, inside: str) -
     port_network = stored.networks.get(port.network)
     if port_network is not None and port_network.is_internal:
         return f"{problem}: {': '.join(no_router_on(port_network))}"
-    return f"{problem}: 'plait router set-gateway ROUTER {network.name}' connects them"
+    command = f"plait router set-gateway ROUTER {network.name}{project_option(port.project)}"
+    return f"{problem}: '{command}' connects them"
 
 
 def _is_in_pool(stored: Stored, external: Network, address: str) -> bool:
@@ -424,7 +427,8 @@ def _gateway_host_note(stored: Stored, gateway: RouterGateway, router: Router, s
 
 
 def _unique_local_note(source: str, router: Router, external: Network) -> str:
-    command = f"plait router set-gateway {router.name} {external.name} --v6 nat66"
+    project = project_option(router.project)
+    command = f"plait router set-gateway {router.name} {external.name} --v6 nat66{project}"
     return (
         f"{source} is a unique local address, so answers come back only if network {external.name!r} has a "
         f"route to it: '{command}' has it translated"
@@ -441,12 +445,8 @@ def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -
     address = snat_record.address(version_of(source))
     if address is None:
         reason = f"host {host!r} has no address of that IP version on network {external.name!r}"
-        return (
-            host,
-            "",
-            "",
-            f"{reason}: 'plait subnet create PREFIX --network {external.name}' adds addresses",
-        )
+        command = f"plait subnet create PREFIX --network {external.name}{project_option(external.project)}"
+        return host, "", "", f"{reason}: '{command}' adds addresses"
     return host, address, f"the address of host {host!r}", ""
 
 

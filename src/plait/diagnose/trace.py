@@ -38,6 +38,7 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
+from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
 from plait.model.messages import first_of
 from plait.model.view.packet_path import FirstHop, PacketPath
@@ -232,7 +233,8 @@ class _FromInside(Tracing):
 
     def _explain_no_holder(self, address: str = "") -> str:
         network = self._network_name(self._source.network)
-        self._verdict.remedy = f"'plait port list --network {network}' shows the addresses that are there"
+        command = f"plait port list --network {network}{project_option(self._source.project)}"
+        self._verdict.remedy = f"'{command}' shows the addresses that are there"
         return f"no port in network {network!r} has the address {address or self._address}"
 
     def _send_to(self, mac: int, source_ip: str) -> str:

@@ -21,7 +21,7 @@ from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
 from plait.diagnose.service import Served, ServiceCheck, backend_addresses
-from plait.diagnose.stand_ins import StandInLookup, is_stand_in
+from plait.diagnose.stand_ins import StandInLookup, absent_name, is_stand_in
 from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
 from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError, NotFound
@@ -40,7 +40,7 @@ from plait.model.security.openings import stand_ins
 from plait.model.security.policy import Group, Protocol
 from plait.model.security.verdict import Attempt, Judgement, name_refused_by
 from plait.model.services import Service
-from plait.model.view.packet_path import PacketPath, no_router_on
+from plait.model.view.packet_path import PacketPath, disabled_network, no_router_on
 from plait.store.api import Store
 
 
@@ -90,6 +90,12 @@ class WhyVerdict(msgspec.Struct):
     @property
     def passes(self) -> bool:
         return not self.reason
+
+    @property
+    def not_running(self) -> list[str]:
+        """The ends that are judged although they don't run."""
+        ends = (port for port in (self.source, self.target) if port and is_stand_in(port))
+        return list(dict.fromkeys(map(absent_name, ends)))
 
     @property
     def conditions(self) -> tuple[str, ...]:
@@ -444,7 +450,7 @@ def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str])
         there = replace(there, is_sender_up=is_up, reason=reason)
     reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
     for network in judged.stored.networks.values():
-        if all(f"'plait network set {network.name} --enabled'" in reason for reason in reasons):
+        if all(disabled_network(network) in reason for reason in reasons):
             reasons = dict.fromkeys([judged.reason or actual.reason])  # The ports are down for that reason.
     names = tuple(sorted(judged.stored.name_of("station", id) for id in down))
     shown = ", ".join(map(repr, names[:3])) + (", ..." if len(names) > 3 else "")
@@ -597,9 +603,8 @@ def _with_endpoint_notes(answer: WhyVerdict) -> WhyVerdict:
         unfiltered_note(port) for port in (answer.source, answer.target) if port and port.foreign_networks
     )
     notes += (
-        f"{port.workload} does not run, so it is judged by its security groups, with an unused address"
-        for port in (answer.source, answer.target)
-        if port and is_stand_in(port)
+        f"{name} does not run, so it is judged by its security groups, with an unused address"
+        for name in answer.not_running
     )
     notes += confined.notes(stored, answer.source, answer.target)
     return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))

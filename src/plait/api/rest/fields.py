@@ -26,6 +26,13 @@ from plait.fields.services import HEALTH_PARTS
 from plait.model import spelling
 from plait.operations.parameters import Clearable, CommaList, File, FileContent, OneOf, ProtocolName, Written
 
+_SIMPLE_TYPES = {
+    int: "a whole number",
+    float: "a number",
+    bool: "true or false",
+    str: "a text",
+    list: "a list",
+}
 _ALSO_NUMBERS = ("as", "dscp", "family", "icmp_type", "local_as", "number", "ports")
 """Fields that are text on the command line, and may be numbers in answers or files."""
 Values = Mapping[str, Any]
@@ -152,7 +159,8 @@ def converted(name: str, value: Any, kind: Any) -> Any:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
         shown = msgspec.json.encode(value).decode()[:60]
-        raise Malformed(f"field {name!r} can't be {shown}", str(error).lower()) from None
+        remedy = f"give {_SIMPLE_TYPES[kind]}" if kind in _SIMPLE_TYPES else str(error).lower()
+        raise Malformed(f"field {name!r} can't be {shown}", remedy) from None
 
 
 def of_argument(argument: click.Parameter) -> RequestField:

@@ -17,6 +17,7 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
+from plait.model.compose.applications import project_option
 from plait.model.engines.docker import unfiltered_note
 from plait.model.entities import Health, Network, Port
 from plait.model.routing.routers import Router
@@ -62,7 +63,8 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     check = ConnectionCheck(stored, unready)
     notes = [unfiltered_note(port)] if port.foreign_networks else []
     if down := sum(sender.id in unready and sender.project == port.project for sender in senders):
-        notes.append(f"{counted(down, 'port')} left out, because they are not up: see 'plait port list'")
+        command = f"plait port list{project_option(port.project)}"
+        notes.append(f"{counted(down, 'port')} left out, because they are not up: see '{command}'")
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")

@@ -8,6 +8,7 @@ from plait.features import Placed
 from plait.features.devices.model import Device
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.lookup.uses import uses_of
+from plait.model.compose.applications import project_option
 from plait.model.entities import Entity, Port
 from plait.model.networks.addresses import is_host_mac
 from plait.store import keys
@@ -44,8 +45,10 @@ class _Devices(Diagnosis):
             return ""
         device = next(iter((await uses_of(store, port.id)).by(Device)), None)
         if device is not None and device.is_expired(time.time()):
-            remedy = f"'plait device set {device.name} --expires 30d' renews it"
-            return f"device {device.name!r} has expired at {utc_text(device.expires_at)}: {remedy}"
+            command = f"plait device set {device.name} --expires 30d{project_option(device.project)}"
+            return (
+                f"device {device.name!r} has expired at {utc_text(device.expires_at)}: '{command}' renews it"
+            )
         if is_external:
             return (
                 f"{port.shown_name!r} is a device, whose tunnel reaches no host, and nothing outside of Plait"

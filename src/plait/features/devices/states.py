@@ -11,7 +11,8 @@ from plait.intent.closing import named_groups
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.cluster.reachability import not_lost
-from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.compose.applications import project_option
+from plait.model.entities import Port
 from plait.model.health.faults import Fault, FaultKind
 from plait.store import keys, screened
 from plait.store.api import Store
@@ -92,9 +93,9 @@ def _fault(device: Device, port: Port | None, deleted: set[str]) -> Fault | None
     if lost := [each for each in device.addresses if each not in port.ips]:
         return DAMAGED(damage=f"no longer has {lost[0]}, which is in the client's file")
     if port.host not in device.hosts:
-        return MISPLACED(device=device.name)
+        return MISPLACED(device=_as_argument(device))
     gone = sorted(deleted.intersection(device.hosts))
-    return HOST_DELETED(host=gone[0], device=device.name) if gone else None
+    return HOST_DELETED(host=gone[0], device=_as_argument(device)) if gone else None
 
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
@@ -115,5 +116,8 @@ def _open(state: DeviceState) -> Fault | None:
     """Return the fault of a device that has no security group."""
     if state.port is None or state.condition == "expired" or named_groups(state.port):
         return None
-    name, project = state.device.name, state.device.project
-    return OPEN(device=name if project == DEFAULT_PROJECT else f"{name} --project {project}")
+    return OPEN(device=_as_argument(state.device))
+
+
+def _as_argument(device: Device) -> str:
+    return f"{device.name}{project_option(device.project)}"

@@ -110,7 +110,7 @@ CUSTOM_REFUSED = FaultKind(
 OPTIONS_DIFFER = FaultKind(
     "site-options-differ",
     "it is given different options, and only one set is in force",
-    "give all its containers the same labels, and see 'plait http show {site}'",
+    "give all its containers the same labels, and see 'plait http show {site}{options}'",
     is_warning=True,
 )
 STOPPED = FaultKind(

@@ -19,7 +19,8 @@ from plait.intent.errors import IntentError
 from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Network, Port
+from plait.model.compose.applications import project_option
+from plait.model.entities import Network, Port
 from plait.model.health.causes import on_hosts
 from plait.model.health.faults import Fault
 from plait.model.security.policy import Group, Protocol
@@ -100,7 +101,7 @@ async def _closed(store: Store, routes: Sequence[HttpRoute]) -> list[ObjectOverv
 
 def _option_faults(route: HttpRoute, by_name: Mapping[str, HttpRoute]) -> Iterator[Fault]:
     if len(route.asked_options) > 1:
-        yield faults.OPTIONS_DIFFER(site=route.name)
+        yield faults.OPTIONS_DIFFER(site=route.name, options=project_option(route.project))
     if route.options.is_restricted and route.options not in route.asked_options:
         yield faults.RESTRICTION_KEPT(command=release_command(route))
     above = nesting.restricted_above(route, by_name)
@@ -147,7 +148,7 @@ async def _denial(store: Store, service: Service, number: int) -> Fault | None:
             continue  # An end was deleted meanwhile.
         for choice in verdict.served.choices if verdict.served and not verdict.down else ():
             if choice.reason:
-                project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
+                project = project_option(service.project)
                 arguments = f"{name.value.decode()} {service.name} --port {number}{project}"
                 return faults.DENIED(backend=choice.state.name, reason=choice.reason, question=arguments)
     return None

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 from plait.intent.lookup import names
+from plait.model.compose.applications import project_option
 from plait.model.entities import LiveHost, Port, PortState, PortStatus
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Reader, Store
@@ -57,7 +58,8 @@ def state_of(
 def not_ready(port: Port, hosts: Mapping[str, LiveHost], status: PortStatus | None) -> str:
     """Return the reason why a port is not up; "" when it is up. `hosts` are those that are alive."""
     if port.host is None:
-        return f"port {port.name!r} is on no host: 'plait port set {port.name} --host HOST' puts it on one"
+        command = f"plait port set {port.name} --host HOST{project_option(port.project)}"
+        return f"port {port.name!r} is on no host: '{command}' puts it on one"
     if port.host not in hosts:
         return f"host {port.host!r} of port {port.name!r} is not alive: start its agent"
     if status is None or status.sequence != port.sequence:

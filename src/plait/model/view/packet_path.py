@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 import msgspec
 
 from plait.model.checks import ip
+from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port, Subnet
 from plait.model.networks.flooding import is_switch_port
 from plait.model.routing.routers import Router, RouterInterface, StaticRoute
@@ -53,19 +54,22 @@ class PacketPath(msgspec.Struct, frozen=True, kw_only=True):
 
 def no_router_on(network: Network) -> tuple[str, str]:
     """Return why no router can be on an internal network, and the remedy."""
+    command = f"plait network set {network.name} --no-internal{project_option(network.project)}"
     return (
         f"network {network.name!r} is internal, so no router can be on it",
-        f"'plait network set {network.name} --no-internal' allows routers on it",
+        f"'{command}' allows routers on it",
     )
 
 
 def disabled_network(network: Network) -> str:
-    return f"network {network.name!r} is disabled: 'plait network set {network.name} --enabled' enables it"
+    command = f"plait network set {network.name} --enabled{project_option(network.project)}"
+    return f"network {network.name!r} is disabled: '{command}' enables it"
 
 
 def disabled_router(router: Router) -> str:
     """Return the message that a router is disabled, with the remedy."""
-    return f"router {router.name!r} is disabled: 'plait router set {router.name} --enabled' enables it"
+    command = f"plait router set {router.name} --enabled{project_option(router.project)}"
+    return f"router {router.name!r} is disabled: '{command}' enables it"
 
 
 def first_hop(
@@ -128,7 +132,7 @@ def first_hop(
         return FirstHop(reason=f"{target} lies outside {home.prefix}, and {': '.join(no_router_on(network))}")
     return FirstHop(
         reason=f"{target} lies outside {home.prefix}, and no router is on that subnet: "
-        f"'plait router interface add ROUTER {home.name}' puts one on it"
+        f"'plait router interface add ROUTER {home.name}{project_option(home.project)}' puts one on it"
     )
 
 
@@ -295,5 +299,5 @@ def _is_on_subnet_of(topology: Topology, router: str, target: str) -> bool:
 def _agreeing(asked: Router, asking: Router) -> str:
     """Return the command by which the other side agrees."""
     if asked.project == asking.project:
-        return f"'plait router peer add {asked.name} {asking.name}'"
+        return f"'plait router peer add {asked.name} {asking.name}{project_option(asked.project)}'"
     return f"'plait router peer add {asked.name} {asking.project}/{asking.name} -p {asked.project}'"

@@ -32,6 +32,8 @@ WhyAnswer = TypedDict(
     "WhyAnswer",
     {
         "passes": bool,
+        "verdict": str,
+        "not_running": list[str],
         "reason": str | None,
         "way_out": str | None,
         "from": str | None,
@@ -86,13 +88,14 @@ async def why(
 ) -> Result[WhyAnswer]:
     """Would a connection pass, and which rule decides?
 
-    FROM is a port, a container, PROJECT/SERVICE of Compose, or 'internet'. TO may also be a service, an
-    address, a site, or a DNS name as FROM's endpoint would resolve it.
+    FROM is a port, a container, [PROJECT/]SERVICE of Compose, or 'internet'. TO may also be a service,
+    an address, a site, or a DNS name as FROM's endpoint would resolve it.
     The answer comes from the store: security groups and their rules, routers, services, NAT and published
     ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
     host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
-    named. So is a service of Compose that does not run. "May pass" depends on external routers, or on a
-    host's firewall that likely blocks it. Exit code 0: it passes, and so does its reply. 1: it does not.
+    named. "Would pass": the rules allow it, but a service of Compose does not run. "May pass" depends on
+    external routers, or on a host's firewall that likely blocks it. Exit code 0: the connection and its reply
+    pass, or would pass. 1: they do not.
     """
     if client is None and target is None:
         raise click.UsageError("Missing argument 'TO'.")
@@ -102,7 +105,7 @@ async def why(
             raise click.UsageError("--from-outside replaces FROM and its address")
         to, own = ends(source)
         number = _number(own) if own else number
-    elif (parts := ends(to))[1].isdigit():
+    elif (parts := ends(to))[1]:
         if number not in (None, _number(parts[1])):
             raise UsageError(f"{to} has a port already", f"leave out --port {number}")
         to, number = parts[0], _number(parts[1])
@@ -167,11 +170,21 @@ def _question(
 # -- for people
 
 
-def _lines(answer: "WhyVerdict") -> Iterator[str | Headline]:
+def _headline(answer: "WhyVerdict") -> Headline:
     word, colour = ("passes", "green") if answer.passes else ("does not pass", "red")
     if answer.passes and answer.conditions:
         word, colour = "may pass", "yellow"
-    yield Headline(word, colour, _what(answer))
+    if absent := answer.not_running:
+        fact = f"{' and '.join(absent)} {'do' if absent[1:] else 'does'} not run"
+        if answer.passes:
+            word, colour = f"{'might' if answer.conditions else 'would'} pass, but {fact}", "yellow"
+        else:
+            word = f"{word}, and {fact}"
+    return Headline(word, colour, _what(answer))
+
+
+def _lines(answer: "WhyVerdict") -> Iterator[str | Headline]:
+    yield _headline(answer)
     if answer.reason:
         yield f"  because {answer.reason}"
     for condition in answer.conditions:
@@ -223,6 +236,8 @@ def _as_json(answer: "WhyVerdict") -> WhyAnswer:
     attempt, stored = answer.attempt, answer.stored
     return {
         "passes": answer.passes,
+        "verdict": _headline(answer).verdict,
+        "not_running": answer.not_running,
         "reason": answer.reason or None,
         "way_out": answer.remedy or None,
         "from": None if answer.source is None else answer.source.name,

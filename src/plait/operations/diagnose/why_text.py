@@ -297,8 +297,5 @@ def ends(text: str) -> Sequence[str]:
         address, _, rest = text[1:].partition("]")
         return address, rest.removeprefix(":")
     address, colon, number = text.rpartition(":")
-    return (
-        (address, number)
-        if colon and ":" not in address.removeprefix(PORT).removeprefix(CONTAINER)
-        else (text, "")
-    )
+    has_port = colon and ":" not in address.removeprefix(PORT).removeprefix(CONTAINER)
+    return (address, number) if has_port and address + colon not in (PORT, CONTAINER) else (text, "")
