@@ -302,7 +302,9 @@ def test_why_names_the_deciding_rule_and_follows_changes(show, site):
         page.locator(f"[name={field}]").fill(text)
     page.keyboard.press("Enter")
     expect(page.locator(".stopped")).to_contain_text("default of mail")
-    expect(page.locator(".answer code").first).to_contain_text("plait -p shop rule add mail")
+    expect(page.locator(".answer code").first).to_have_text(
+        re.compile("plait rule add mail .* --project shop")
+    )
     site.shop(lambda shop: shop.rules.add("mail", Direction.INGRESS, name="open"))
     expect(page.locator(".decides td").first).to_have_text("open")
     site.shop(

@@ -69,21 +69,4 @@ export function questionOf(cluster, project, { source, destination, protocol, re
   return { from: source.name ? label(source) : source.address, to, port: destination.port, protocol };
 }
 
-/** Return the command that allows it, with the project of the end that denies: a shell may be in another one. */
-export function remedyOf(cluster, answer, project) {
-  const { there, from_outside: entering } = answer;
-  const denial = [there?.out, ...(there?.in ?? []), entering?.in].find((each) => each && !each.allowed);
-  if (!answer.way_out || !denial) return answer.way_out;
-  const addresses = entering ? [entering.inside] : there.next_hops;
-  const isReceiver = (port) => port.name === denial.port && port.addresses.some((each) => addresses.includes(each));
-  const owners =
-    denial === there?.out
-      ? [project]
-      : cluster
-          .all("port")
-          .filter(isReceiver)
-          .map((port) => port.project);
-  return answer.way_out.replace("'plait ", `'plait -p ${owners.length === 1 ? owners[0] : "PROJECT"} `);
-}
-
 const shellWord = (word) => (/^[\w.:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);

@@ -3,7 +3,7 @@
 import { useState } from "../vendor/hooks.js";
 import { go } from "../data/address.js";
 import { useResource } from "../data/api.js";
-import { requestOf, remedyOf } from "../data/question.js";
+import { requestOf } from "../data/question.js";
 import { waysOf } from "../data/way.js";
 import { Empty, Failure, Mark, Message, State, Table, html, useLimit } from "../parts.js";
 
@@ -14,12 +14,11 @@ export function Why({ address, cluster }) {
   const { from, to, port, protocol } = address;
   const asked = from && to ? requestOf(cluster, address) : {};
   const { value, error } = useResource(asked.path, cluster);
-  const remedy = value && remedyOf(cluster, value, asked.project);
   return html`
     <${Form} address=${address} cluster=${cluster} key=${[from, to, port, protocol].join()} />
     <${Failure} error=${asked.error ?? error} />
     ${asked.path && !value && !error && html`<${Empty} title="Asking …" />`}
-    ${value && html`<${Answer} answer=${value} command=${asked.command} remedy=${remedy} />`}
+    ${value && html`<${Answer} answer=${value} command=${asked.command} />`}
     ${!(from && to) && html`<${Empty} title="Which rule decides?"><p>${HINT}</p><//>`}`;
 }
 
@@ -51,14 +50,16 @@ function Form({ address: { from = "", to = "", port = "", protocol = "" }, clust
   </form>`;
 }
 
-function Answer({ answer, command, remedy }) {
+function Answer({ answer, command }) {
   const [ways, more] = useLimit(waysOf(answer), 3);
   const conditions = answer.conditions.map((text) => ` only if ${text}`).join(", and");
-  const verdict = !answer.passes ? "No" : conditions ? "Maybe" : "Yes";
+  const isIdle = answer.not_running.length > 0;
+  const word = !answer.passes ? "No" : conditions ? "Maybe" : "Yes";
+  const verdict = isIdle ? answer.verdict.replace(/^./, (first) => first.toUpperCase()) : word;
   return html`<section class="card answer" aria-live="polite">
-    <h2 class="named"><i class="mark ${answer.passes ? "allow" : "error"}"></i>${verdict}</h2>
-    <p class="reason"><${Message} text=${answer.reason ?? `the connection passes${conditions}`} /></p>
-    ${[remedy, ...answer.notes].filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
+    <h2 class="named"><i class="mark ${!answer.passes ? "error" : isIdle ? "degraded" : "allow"}"></i>${verdict}</h2>
+    <p class="reason"><${Message} text=${answer.reason ?? `${isIdle ? "the rules allow it" : "the connection passes"}${conditions}`} /></p>
+    ${[answer.way_out, ...answer.notes].filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
     ${ways.map((way) => html`<${Way} ...${way} />`)}${more}
     <footer class="quiet">In a shell: <code>${command}</code></footer>
   </section>`;
