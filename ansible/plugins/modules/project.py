@@ -154,6 +154,15 @@ def save(folder: Path, record: Mapping[str, Any]) -> None:
     fresh.replace(folder / _RECORD)
 
 
+def lock(path: Path, flags: int, folder: Path) -> int:
+    """Return the descriptor that holds the lock. Raises ValueError."""
+    try:
+        fcntl.flock(descriptor := os.open(path, flags, 0o600), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise ValueError(f"another deployment runs in {folder}: wait until it ends") from None
+    return descriptor
+
+
 def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secrets) -> dict[str, Any]:
     """Return the module's result. Raises ValueError, ProgramError, OSError."""
     params, stage = module.params, Path(f"{root}{folder}")
@@ -214,16 +223,15 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         return result
 
     folder.mkdir(parents=True, exist_ok=True)
-    try:
-        fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        raise ValueError(f"another deployment runs in {folder}: wait until it ends") from None
+    lock(Path(f"/run/plait-ansible-{params['name']}.lock"), os.O_CREAT, folder)
     if turn.is_due:
+        copying = lock(folder, os.O_RDONLY, folder)  # `plait docker deploy` takes this lock, too.
         record |= {"data": data, "deployed": "", "is_first": turn.is_first}
         save(folder, record)
         project_folder.apply(stage, folder, changes, {mount["Source"] for mount in in_use})
         record["files"] = {name: new[name] for name in new if name not in changes.kept}
         save(folder, record)
+        os.close(copying)
     try:
         output = execute(module, folder, turn.commands)
     except ProgramError as error:
