@@ -13,6 +13,13 @@ all_trials() {
     a_new_version_loses_no_request
     a_running_project_keeps_its_data
     a_crash_stops_a_deployment_without_a_script
+    an_untidy_project_is_deployed_after_a_failure
+    a_crashing_worker_fails_a_release
+    a_changed_proxy_takes_effect
+    a_label_lets_a_worker_leave_its_logs
+    an_orphan_is_removed_on_request
+    an_ended_application_is_deployed_again
+    a_ci_user_deploys_through_sudo
     a_third_host_joins_after_a_failure
     three_hosts_become_managers
     the_upgrade_stops_at_a_broken_host
@@ -172,7 +179,7 @@ the_shop_is_deployed() {
     changes_nothing deploy "--check -e '{plait_placement: {}}'"
     changes_nothing install
     keeps "$hosts" play deploy 2 "-e '{plait_placement: {db: h2}}'"
-    has_said 'takes db from h1, which has its data'
+    has_said 'takes db from h1, which has its data in /docker-entrypoint-initdb.d, /var/lib/postgresql/data'
 }
 
 fail_and_deploy() {
@@ -219,6 +226,13 @@ a_running_project_keeps_its_data() {
     keeps h2 while_unreachable h2 play deploy 0 "-e @notes.yml -e '{plait_exclude: []}' --limit '!h2'"
     [ ! -e "$there/old pages" ] || fail "a removed folder has stayed"
     [ "$(cd "$there/the data" && grep -r .)" = note:real ] || fail "the data has changed"
+    say "the files drop the mount of the data, while h1's agent is down"
+    on h1 <<<'systemctl stop plait-agent'
+    sed -i 's|, volumes: .*}|}|' "$notes/compose.yaml"
+    keeps h2 play deploy 2 "-e @notes.yml -e '{plait_exclude: []}'"
+    on h1 <<<'systemctl start plait-agent'
+    ! grep -q volumes "$there/compose.yaml" || fail "the files were not copied"
+    [ "$(cd "$there/the data" && grep -r .)" = note:real ] || fail "the data has changed"
     printf '%s\n' 'KEY="Secret without its end' >"$laptop/production.env"
     keeps "$hosts" play deploy 2 '-e @notes.yml'
     has_said 'Compose refuses the project'
@@ -248,12 +262,11 @@ a_crash_stops_a_deployment_without_a_script() {
     keeps "$hosts" play deploy 2 "$arguments"
     has_said "would lack its target '/srv/start'"
     mv "$laptop/start" "$blog/start"
-    keeps h2 play deploy 2 "$arguments"
+    play deploy 2 "$arguments"
     has_said 'it ends with ********'
-    has_said 'container blog-app-1 keeps restarting'
+    has_said 'container blog-app-1 has exited with status 3, and keeps restarting'
     sed -i /restart:/d "$blog/compose.yaml"
     play deploy 2 "$arguments"
-    keeps h2 play deploy 2 "$arguments"
     has_said 'container blog-app-1 has exited with status 3'
     echo 'while sleep 60; do :; done' >"$blog/start"
     sed -i 's/^    stop_signal.*/&\n    restart: unless-stopped/' "$blog/compose.yaml"
@@ -261,6 +274,130 @@ a_crash_stops_a_deployment_without_a_script() {
     on_each 'h1 h2' 'cd /srv/blog; docker exec blog-app-1 sh -c "echo \$KEY" | grep -qx "S.cret-of-blog"
         [ "$(stat -c %a .env live staging.env | xargs)" = "600 600 600" ]'
     changes_nothing deploy "$arguments"
+}
+
+pinboard=$laptop/pinboard
+
+pin() { ip netns exec "$far" curl -fsm 10 --noproxy '*' http://192.0.2.11:8081/; }
+
+place_pins() { printf '%s\n' 'plait_project: pinboard' 'plait_exclude: [/logs]' "plait_placement: {db: h1, nginx: h1, app: h2, $1}" >"$laptop/pins.yml"; }
+
+an_untidy_project_is_deployed_after_a_failure() {
+    say "nginx on the first host needs the app on the second, whose first build fails"
+    cp -r tests/machines/pinboard "$laptop"
+    install -D /dev/null "$pinboard/logs/worker.log"
+    printf '%s\n' TAG=1 WORKERS=2 LOG_LEVEL=info REDIS_HOST=redis APP_NAME=pinboard DB_PASSWORD=Secret-of-pins \
+        'DATABASE_URL=postgresql://pins:${DB_PASSWORD}@db/pins' 'REDIS_URL=redis://redis' >"$pinboard/.env"
+    place_pins 'worker: h2'
+    keeps "$hosts" play deploy 2 "-e @pins.yml -e '{plait_exclude: []}'"
+    has_said "list it in the service's label plait.no-data"
+    echo 'COPY missing.py /' >>"$pinboard/app/Dockerfile"
+    play deploy 2 '-e @pins.yml'
+    has_said missing.py
+    sed -i /missing/d "$pinboard/app/Dockerfile"
+    play deploy 0 '-e @pins.yml'
+    pin
+    changes_nothing deploy '-e @pins.yml'
+}
+
+a_crashing_worker_fails_a_release() {
+    say "the worker ends after three seconds, which the user's command does not notice"
+    echo 'sleep 3; echo "$APP_NAME at $REDIS_HOST:6379 has $WORKERS databases, see information in line 1: $DB_PASSWORD"; exit 1' \
+        >"$pinboard/app/crash.sh"
+    echo 'COPY crash.sh /' >>"$pinboard/app/Dockerfile"
+    sed -i 's|sh, /worker.sh|sh, /crash.sh|' "$pinboard/docker-compose.yml"
+    play deploy 2 '-e @pins.yml'
+    has_said 'pinboard at redis:6379 has 2 databases, see information in line 1: ********'
+    has_said 'service worker is rolled back, and runs'
+    within 30 "the former release answers" pin
+    play deploy 2 "-e @pins.yml -e '{plait_deploy_command: docker compose up -d --build}'"
+    has_said 'container pinboard-worker-1 has exited with status 1'
+    sed -i 's|sh, /crash.sh|sh, /worker.sh|' "$pinboard/docker-compose.yml"
+    play deploy 0 '-e @pins.yml'
+    pin
+}
+
+a_changed_proxy_takes_effect() {
+    say "nginx gets a wrong port, and then the app's load balancer"
+    sed -i s/app:8000/app:8001/ "$pinboard/nginx.conf"
+    keeps h2 play deploy 2 '-e @pins.yml'
+    has_said 502
+    sed -i s/app:8001/app:8000/ "$pinboard/nginx.conf"
+    echo 'services: {app: {labels: {plait.service: "pins:8000"}, healthcheck: {test: [CMD, curl, -f, "127.0.0.1:8000"], interval: 2s}}}' \
+        >"$pinboard/docker-compose.override.yml"
+    sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
+    play deploy 0 '-e @pins.yml'
+    pin
+    echo '# a new version' >>"$pinboard/app/pins.py"
+    play deploy 0 '-e @pins.yml'
+    pin
+}
+
+a_label_lets_a_worker_leave_its_logs() {
+    place_pins 'worker: h1'
+    keeps "$hosts" play deploy 2 '-e @pins.yml'
+    has_said 'takes worker from h2, which has its data in /logs: add worker to plait_move'
+    sed -i 's|^    user: root|&\n    labels: {plait.no-data: /logs}|' "$pinboard/docker-compose.yml"
+    keeps "$hosts" play deploy 0 '-e @pins.yml --check'
+    play deploy 0 '-e @pins.yml'
+    on h1 <<<'plait application show pinboard | xargs | grep "worker server h1 h1"'
+    on h2 <<<'grep -m 1 "it works" /srv/pinboard/logs/worker.log'
+    changes_nothing deploy '-e @pins.yml'
+}
+
+an_orphan_is_removed_on_request() {
+    sed -i '/^  worker:/,/^$/d' "$pinboard/docker-compose.yml"
+    place_pins ''
+    play deploy 0 '-e @pins.yml'
+    has_said 'set plait_remove_orphans for that'
+    on h1 <<<'docker ps | grep pinboard-worker-1'
+    echo 'plait_remove_orphans: true' >>"$laptop/pins.yml"
+    play deploy 0 '-e @pins.yml'
+    on h1 <<<'[ -z "$(docker ps -aqf name=pinboard-worker)" ]; grep -m 1 "it works" /srv/pinboard/logs/worker.log'
+    changes_nothing deploy '-e @pins.yml'
+}
+
+end_pinboard() {
+    on h1 <<<'plait application end pinboard --yes'
+    eventually h1 '[ -z "$(docker ps -aqf name=pinboard)" ]'
+    eventually h2 '[ -z "$(docker ps -aqf name=pinboard)" ]'
+}
+
+an_ended_application_is_deployed_again() {
+    local before
+    before=$(pin)
+    end_pinboard
+    play deploy 0 '-e @pins.yml'
+    [ "$(pin)" -gt "$before" ] || fail "the database has lost its rows"
+    say "the same with the shop's deploy.sh, which judges each host at once"
+    end_pinboard
+    cp examples/shop/deploy.sh "$pinboard"
+    play deploy 0 '-e @pins.yml'
+    pin
+    changes_nothing deploy '-e @pins.yml'
+    end_pinboard
+}
+
+a_ci_user_deploys_through_sudo() {
+    local host
+    for host in h1 h2; do
+        say "on $host, the user admin has a variable and a registry's login, which root lacks"
+        cp tests/machines/registry.py "$place/$host/root"
+        on "$host" <<'END'
+systemd-run --quiet --unit=registry python3 /root/registry.py /root/image.tar "$(dpkg --print-architecture)"
+name=ci-$(plait config show host -o json | grep -ow 'h[12]' | head -n 1)
+install -d -o admin "/srv/$name" /home/admin/.docker
+cd "/srv/$name"
+echo 'services: {app: {image: "127.0.0.1:5000/private", stop_signal: SIGKILL, environment: {KEY: "${KEY:?}"}}}' >compose.yaml
+if KEY=1 plait docker deploy 2>/root/said; then exit 1; fi
+grep -i 'auth' /root/said
+echo "{\"auths\": {\"127.0.0.1:5000\": {\"auth\": \"$(printf ci:trial | base64)\"}}}" >/home/admin/.docker/config.json
+KEY=$(echo S-cret-of-ci | sed s/-/e/) setpriv --reuid admin --regid admin --init-groups env HOME=/home/admin plait docker deploy
+docker exec "$name-app-1" sh -c 'echo $KEY' | grep -qx 'S.cret-of-ci'
+plait application end "$name" --yes
+systemctl stop registry
+END
+    done
 }
 
 publish_release() ( # $1: a package

@@ -1,0 +1,2 @@
+FROM shop-base
+COPY pins.py /app/
