@@ -32,6 +32,7 @@ def hosts(served):
         hosts.call(hosts.h1.add("blog-db-1", project="blog")).say(b"of the blog\n")
         hosts.call(hosts.h1.add("bridged", project="")).say(b"of no project\n")
         hosts.call(hosts.h1.add("idle", state="running")).say(b"waits\n")
+        hosts.call(hosts.h1.add("sick", state="running")).say(b"up\n").check("no \x1b[2J\nfolder\n")
         yield hosts
 
 
@@ -67,6 +68,11 @@ def test_a_member_reads_a_service_as_far_as_its_hosts_allow_and_is_audited(serve
         {"container": "shop-api-1", "host": "h1", "received_bytes": 27, "end": "closed"},
         {"container": "shop-api-1", "host": "h2", "received_bytes": 0, "end": err[7:-1]},
     ]
+
+
+def test_a_failing_check_is_printed_beside_the_log_without_control_characters(served, logs):
+    check = "plait: the health check of sick@h1 fails (exit code 1):\n  no \\x1b[2J\n  folder\n"
+    assert logs(served.client("member", "shop"), "sick") == (0, "up\n", check)
 
 
 def test_a_container_keeps_its_streams_and_programs_get_objects(served, logs):

@@ -55,6 +55,12 @@ class FakeContainer:
     flood: Iterable[bytes] = ()
     status: int = 200
     is_running: bool = False
+    health: dict[str, Any] | None = None
+
+    def check(self, output: str, *, failing_streak: int = 1) -> "FakeContainer":
+        runs = [{"End": "2027-01-02T13:23:37Z", "ExitCode": 1, "Output": text} for text in ("older", output)]
+        self.health = {"FailingStreak": failing_streak, "Log": runs}
+        return self
 
     def say(self, *messages: bytes, stream: int = OUT) -> "FakeContainer":
         for message in messages:
@@ -94,6 +100,8 @@ class LogHost:
             writer.write(b"HTTP/1.0 %d Any\r\n\r\n" % status)
             if what != "logs" or status != 200:
                 answer = {"ApiVersion": "1.41", "Config": {}} if status == 200 else {"message": "no way"}
+                if status == 200 and (shown := self.containers.get(id)):
+                    answer["State"] = {"Running": shown.is_running, "Health": shown.health}
                 writer.write(json.dumps(answer).encode())
             else:
                 self.open_logs += 1

@@ -30,12 +30,17 @@ from plait.model.entities import LiveHost
 from plait.model.underlay.mesh import CALLBACK_PORTS
 from plait.net.ip.source_address import source_towards
 from plait.net.transport import sockets
+from plait.store import screened
 from plait.store.api import Put, Store
 from plait.store.keys import KeyPattern
 from plait.store.lease import LeaseKeeper
 
 _LEASE_S = 2 * CALLBACK_TIMEOUT_S
 _RANDOM_BYTES = 16
+
+
+class NoCallback(IntentError):
+    """A host's agent has not connected in time."""
 
 
 async def connect(store: Store, target: Target, *, caller: str, is_check: bool = False) -> StreamChannel:
@@ -64,7 +69,9 @@ async def call(
             record = encode(request(callback_address=address, callback_port=number, digest=digest_of(secret)))
             async with LeaseKeeper(store, _LEASE_S) as lease:
                 await store.commit([], [Put(key(host.name, id), record, lease.id)])
-                channel = on_failure.enter_context(closing(await _accept(listener, host, id)))
+                if (channel := await _accept(listener, host, id)) is None:
+                    raise await _silence_of(store, host, address)
+                on_failure.enter_context(closing(channel))
         try:
             await channel.send(DATA, secret)
             kind, payload = await channel.receive()
@@ -92,8 +99,8 @@ def _listen(host: LiveHost) -> socket.socket:
         ) from None
 
 
-async def _accept(listener: socket.socket, host: LiveHost, id: str) -> StreamChannel:
-    """Return the agent's connection, and close those of strangers. Raises IntentError."""
+async def _accept(listener: socket.socket, host: LiveHost, id: str) -> StreamChannel | None:
+    """Return the agent's connection if it comes in time, and close those of strangers."""
     loop = asyncio.get_running_loop()
     with suppress(TimeoutError):
         async with asyncio.timeout(CALLBACK_TIMEOUT_S):
@@ -111,11 +118,22 @@ async def _accept(listener: socket.socket, host: LiveHost, id: str) -> StreamCha
                     if secrets.compare_digest((await channel.receive())[1], id.encode()):
                         on_failure.pop_all()
                         return channel
-    raise IntentError(
-        f"the agent on host {host.name!r} did not connect within {CALLBACK_TIMEOUT_S:g} s",
-        "see 'plait status', and run 'plait api' on a host in the mesh"
-        if host.encryption
-        else "see 'plait status', and let the firewall of the API's host accept TCP from the other hosts",
+    return None
+
+
+async def _silence_of(store: Store, host: LiveHost, address: str) -> NoCallback:
+    """Return the error for an agent that has not connected to this machine's `address`. Raises StoreError."""
+    remedy = "see 'plait status', and let the firewall of this machine, or of the API's, accept TCP from it"
+    if host.encryption:
+        is_in_mesh = any(other.vtep == address for other in await screened.live_hosts(store))
+        step = (
+            "restart that agent if it hangs"
+            if is_in_mesh
+            else "run this, or 'plait api', on a host in the mesh"
+        )
+        remedy = f"see 'plait status', and {step}"
+    return NoCallback(
+        f"the agent on host {host.name!r} did not connect within {CALLBACK_TIMEOUT_S:g} s", remedy
     )
 
 

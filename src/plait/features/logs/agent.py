@@ -21,10 +21,12 @@ from plait.agent.part import Part
 from plait.features.forward.answering import answer_requests, called_back
 from plait.features.forward.records import CALLBACK_TIMEOUT_S
 from plait.features.forward.relay import DATA, END, READY, Broken, Channel
+from plait.features.logs.events import FailedCheck
 from plait.features.logs.options import LogOptions
-from plait.features.logs.records import SENDS_LOGS, LogRequest, OpenedLog, request_key
+from plait.features.logs.records import LogRequest, OpenedLog, request_key
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.engines.container_records import SENDS_LOGS
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.logs import DockerLogs, refusal_of
 from plait.runtime.tasks import until_one_ends
@@ -36,6 +38,8 @@ MAX_LOGS = 48
 MAX_LOGS_OF_CALLER = 32
 PAUSE_S = 0.002
 """In this time Docker also collects many lines for one portion."""
+_CHECK_LENGTH = 8192
+"""So many characters fit into one message, even if JSON escapes each."""
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -116,9 +120,12 @@ class LogSender:
         )
         async with aclosing(portions):
             async with asyncio.timeout(CALLBACK_TIMEOUT_S):
-                is_tty = await self._docker.has_tty(request.container)
+                shown = await self._docker.inspect(request.container)
                 await anext(portions)
-            await channel.send(READY, msgspec.json.encode(OpenedLog(is_tty, opened_ns)))
+            check = None
+            if run := shown.failed_check:
+                check = FailedCheck(at=run.end, exit_code=run.exit_code, output=run.output[:_CHECK_LENGTH])
+            await channel.send(READY, msgspec.json.encode(OpenedLog(shown.config.tty, opened_ns, check)))
             await until_one_ends(self._pass_on(portions, channel), channel.beat())
 
     async def _pass_on(self, portions: AsyncGenerator[bytes, None], channel: Channel) -> None:

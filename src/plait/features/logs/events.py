@@ -27,6 +27,22 @@ class Text(TypedDict):
     text: str
 
 
+class FailedCheck(TypedDict):
+    """The last run of a health check that fails. `at`: its end, by RFC 3339."""
+
+    at: str
+    exit_code: int
+    output: str
+
+
+class Check(FailedCheck):
+    """A container's check fails when its log is opened. It follows the log, or precedes a followed one."""
+
+    type: Literal["check"]
+    host: str
+    container: str
+
+
 class Failure(TypedDict):
     """A log is missing or incomplete, and the others go on. `detail` has the problem and the remedy."""
 
@@ -47,4 +63,4 @@ class End(TypedDict):
     type: Literal["end"]
 
 
-Event = Start | Text | Failure | Recovery | End
+Event = Start | Text | Check | Failure | Recovery | End

@@ -15,7 +15,7 @@ import click
 from plait.cli.commands import local_command
 from plait.cli.session import Session
 from plait.features.logs.events import Event, Stream
-from plait.features.logs.printing import LogPrinter, rows_of
+from plait.features.logs.printing import LogPrinter, check_text, rows_of
 from plait.features.logs.query import LogQuery, since_ns, tail_of
 from plait.operations.operation import UsageError
 from plait.operations.parameters import Written
@@ -64,7 +64,8 @@ def logs(
 
     NAME is a container's name or id, a service, APPLICATION/SERVICE, or an application, as in 'plait ps'.
     --follow ends when the named containers stop. For a service it lasts until Ctrl-C, through restarts and
-    deployments. JSON output has one object on each line.
+    deployments. JSON output has one object on each line. If a container fails its health check, standard
+    error also gets that check's last output.
 
     A host sends logs only with its option remote_logs. If a log can't be read, the others are still printed,
     and the exit code is 1. With PLAIT_SERVER this needs the token of a member or an admin, and is in the
@@ -93,7 +94,9 @@ def logs(
                     session.send(Result(row, is_streamed=True))
             else:
                 printer.end_line()
-            if event["type"] == "failure":
+            if event["type"] == "check":
+                _write("stderr", f"plait: {check_text(event)}\n".encode(errors="replace"))
+            elif event["type"] == "failure":
                 session.remark(f"plait: {event['detail']}")
                 code = 1
     return code

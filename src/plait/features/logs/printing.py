@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 
 from plait.cli.output import printable
-from plait.features.logs.events import Stream, Text
+from plait.features.logs.events import Check, Stream, Text
 from plait.features.logs.query import date_ns
 from plait.operations.results import Row
 
@@ -25,6 +25,13 @@ def as_text(text: str) -> str:
     parts = _HARMLESS.split(text.translate(_BYTES))
     parts[::2] = map(printable, parts[::2])
     return "".join(parts)
+
+
+def check_text(event: Check) -> str:
+    """Return a failed health check as a heading, and its output in indented lines."""
+    heading = f"the health check of {event['container']}@{event['host']} fails"
+    lines = as_text(event["output"].strip() or "(no output)").splitlines()
+    return "\n  ".join((f"{printable(heading)} (exit code {event['exit_code']}):", *lines))
 
 
 def rows_of(event: Text, *, has_timestamps: bool) -> Iterator[Row]:

@@ -18,7 +18,7 @@ import msgspec
 from plait.features.forward import callback
 from plait.features.forward.relay import DATA, END, HEARTBEAT_S, Broken, Channel, StreamChannel, text_of
 from plait.features.logs.decoder import LogDecoder, Texts
-from plait.features.logs.events import End, Event, Failure, Recovery, Start, Text
+from plait.features.logs.events import Check, End, Event, FailedCheck, Failure, Recovery, Start, Text
 from plait.features.logs.query import LogQuery, date_ns
 from plait.features.logs.records import LARGEST_NUMBER, LogRequest, OpenedLog, request_key
 from plait.features.logs.target import Selection, Source, sending_host
@@ -175,6 +175,8 @@ class Reading:
                 )
                 is_whole, emit = False, partial(self._emit, source)
                 try:
+                    if self._query.follows:
+                        await until_one_ends(self._emit_check(source, opened.failed_check), _beat(channel))
                     await until_one_ends(_receive(channel, decoder, entry, emit), _beat(channel))
                     is_whole = True
                 finally:
@@ -182,7 +184,7 @@ class Reading:
                         position.continue_at(latest_ns + 1)
                     elif is_whole or position.tail == 0:
                         position.continue_at(opened.opened_ns)
-        except NotUp as error:
+        except (NotUp, callback.NoCallback) as error:
             entry.end = str(error)
         except StoreDenied:
             entry.end = (
@@ -198,6 +200,8 @@ class Reading:
             entry.end = f"the log of {source} is malformed: try 'docker logs' on that host"
         else:
             entry.end = "closed"
+            if not self._query.follows:
+                await self._emit_check(source, opened.failed_check)
             return True
         await self._report(source.id, entry.end)
         return False
@@ -237,6 +241,10 @@ class Reading:
             await self._events.put(Failure(type="failure", detail=failure))
         if before and has_ended:
             await self._events.put(Recovery(type="recovery", detail=before))
+
+    async def _emit_check(self, source: Source, check: FailedCheck | None) -> None:
+        if check is not None:
+            await self._events.put(Check(type="check", host=source.host, container=source.name, **check))
 
 
 async def _receive(

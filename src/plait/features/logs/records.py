@@ -9,12 +9,11 @@ from typing import ClassVar
 import msgspec
 
 from plait.features.forward.records import CallbackRequest
+from plait.features.logs.events import FailedCheck
 from plait.model import checks
 from plait.store.keys import KeyPattern
 from plait.store.kinds import LOCAL, RecordKind
 
-SENDS_LOGS = "logs"
-"""The ability of a host that has the option `remote_logs`."""
 LARGEST_NUMBER = (1 << 63) - 1
 
 request_key = KeyPattern[str, str]("logs/{host}/{id}")
@@ -46,6 +45,7 @@ class OpenedLog(msgspec.Struct, frozen=True):
 
     is_tty: bool
     opened_ns: int
+    failed_check: FailedCheck | None = None
 
 
 KINDS = (RecordKind(request_key.pattern, LOCAL),)

@@ -17,12 +17,11 @@ from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
-from plait.features.logs.records import SENDS_LOGS
 from plait.intent.cluster.containers import Scope, read_containers
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, some
 from plait.model import checks
-from plait.model.engines.container_records import ContainerRecord
+from plait.model.engines.container_records import SENDS_LOGS, TURN_ON_LOGS, ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.messages import Message
 from plait.model.typos import misspelt
@@ -32,6 +31,8 @@ from plait.store.follow import Changes, Unavailable, follow
 from plait.store.reads import reported
 
 _ID = re.compile(r"[0-9a-f]{4,64}")
+_INTERIM = re.compile(r"^[0-9a-f]{12}_")
+"""Compose creates a container's successor with this prefix, and renames it just before its start."""
 _REST_S = 0.5
 """The pause between two readings of all records."""
 
@@ -135,9 +136,13 @@ class Selection:
             if any(wanted.has(record) for wanted in self._wanted)
         )
         return [
-            Source(each.host, each.id, each.name, each.engine, each.created_at, _run_of(each))
+            Source(each.host, each.id, _final_name(each), each.engine, each.created_at, _run_of(each))
             for each in sorted(chosen, key=lambda record: (record.name, record.host))
         ]
+
+
+def _final_name(record: ContainerRecord) -> str:
+    return _INTERIM.sub("", record.name) if record.application else record.name
 
 
 def _run_of(record: ContainerRecord) -> tuple[str, int, int, int]:
@@ -224,7 +229,6 @@ async def sending_host(store: Reader, name: str) -> LiveHost:
     if SENDS_LOGS not in host.live.abilities:
         raise NotUp(
             f"host {name!r} does not send its containers' logs",
-            "set remote_logs = true in /etc/plait/plait.toml there and restart its agent, "
-            "or use 'docker logs' there",
+            f"{TURN_ON_LOGS.format(where='there')}, or use 'docker logs' there",
         )
     return host.live

@@ -21,17 +21,24 @@ MAX_TEXT, MAX_ENTRIES = 300, 256
 """The limits of each text and each list in a record."""
 Time = Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
 """Until the year 9999. A host may write any number, and readers turn it into a date."""
+SENDS_LOGS = "logs"
+"""The ability of a host that has the option `remote_logs`."""
+TURN_ON_LOGS = "set remote_logs = true in /etc/plait/plait.toml {where} and restart its agent"
 SIGNALLED = 128
 """A process that a signal ends has this exit code, plus the signal's number."""
 _SIGNALS = {SIGNALLED + signal: signal.name for signal in Signals}
 
 
 class End(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
-    """The end of a container's run. `exit_code` None: Docker had restarted it before the agent could ask."""
+    """The end of a container's run. `exit_code` None: Docker had restarted it before the agent could ask.
+
+    `has_lost_process`: the kernel had killed another of its processes for memory, and not its first one.
+    """
 
     at: Time
     exit_code: int | None = None
     is_out_of_memory: bool = False
+    has_lost_process: bool = False
 
     @property
     def signal(self) -> str | None:
@@ -43,7 +50,9 @@ class End(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
             return "out of memory"
         if self.exit_code is None:
             return "exit code unknown"
-        return f"exit code {self.exit_code}" + (f", {self.signal}" if self.signal else "")
+        signal = f", {self.signal}" if self.signal else ""
+        earlier = "; earlier, a process ran out of memory" if self.has_lost_process else ""
+        return f"exit code {self.exit_code}{signal}{earlier}"
 
 
 class PortRange(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True):
@@ -70,7 +79,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     `configuration`: a digest that is equal for replicas with the same environment, command and mount points.
     `published`: also while it does not run. `ports`: the ids of its ports in Plait's networks.
     `volumes`: the names or sources of its mounts, and their paths in the container.
-    `last_end`: also while it runs again. `is_failing`: its host reports a problem for it (`failures.py`).
+    `last_end`: also while it runs again. `is_failing`: by its host's rules (`failures.py`).
     `unseen_since`: its engine has not answered since then, so the other fields may be outdated.
     """
 

@@ -20,8 +20,37 @@ class _Config(EngineObject, frozen=True, kw_only=True):
     tty: bool = False
 
 
-class _Inspection(EngineObject, frozen=True, kw_only=True):
+class CheckRun(EngineObject, frozen=True, kw_only=True):
+    """One run of a health check. Docker keeps the first 4,096 bytes of its `output`."""
+
+    end: str = ""
+    exit_code: int = 0
+    output: str = ""
+
+
+class _Health(EngineObject, frozen=True, kw_only=True):
+    failing_streak: int = 0
+    log: list[CheckRun] | None = None
+
+
+class _State(EngineObject, frozen=True, kw_only=True):
+    running: bool = False
+    health: _Health | None = None
+
+
+class Inspection(EngineObject, frozen=True, kw_only=True):
+    """`config.tty`: the container has a terminal, so its log has no frames."""
+
     config: _Config
+    state: _State = _State()
+
+    @property
+    def failed_check(self) -> CheckRun | None:
+        """The last run of a check that fails now. Docker counts no failure within the start period."""
+        health = self.state.health
+        return (
+            health.log[-1] if self.state.running and health and health.failing_streak and health.log else None
+        )
 
 
 class DockerLogs:
@@ -31,11 +60,10 @@ class DockerLogs:
         # Docker makes a chunk of each line of a log, and each would cost as much as a whole portion.
         self._socket = EngineSocket(path, allows_chunks=False)
 
-    async def has_tty(self, id: str) -> bool:
-        """Whether a container has a terminal. Its log then has no frames."""
+    async def inspect(self, id: str) -> Inspection:
         target = f"/containers/{quote(id)}/json"
         answer = await whole(self._socket.listen("GET", target), target)
-        return msgspec.json.decode(answer, type=_Inspection).config.tty
+        return msgspec.json.decode(answer, type=Inspection)
 
     async def read(
         self,

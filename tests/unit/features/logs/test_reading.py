@@ -17,11 +17,12 @@ from plait.features.forward import callback, relay
 from plait.features.logs import agent, reading
 from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
-from plait.features.logs.records import SENDS_LOGS, LogRequest, request_key
+from plait.features.logs.records import LogRequest, request_key
 from plait.features.logs.target import select, sending_host
 from plait.intent.cluster.containers import Scope
 from plait.intent.errors import IntentError, NotGranted
 from plait.model.codec import encode
+from plait.model.engines.container_records import SENDS_LOGS
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
@@ -81,11 +82,45 @@ async def test_a_host_without_the_option_is_named_once_and_the_others_send(h1, s
 async def test_no_record_of_the_store_turns_a_host_s_option_on(h1, start, monkeypatch):
     monkeypatch.setattr(callback, "CALLBACK_TIMEOUT_S", 0.1)
     async with log_host(h1.store, "h2", remote_logs=False) as h2:
-        (await h2.add("db")).say(b"secret\n")
+        for name in ("db-1", "db-2"):
+            (await h2.add(name, service="db")).say(b"secret\n")
         live = LiveHost(name="h2", vtep="127.0.0.1", abilities=(SENDS_LOGS,))
         await h1.store.commit([], [Put(keys.host("h2"), encode(live))])
         (failure,) = await lines(await start("db"))
         assert "the agent on host 'h2' did not connect" in failure
+
+
+@pytest.mark.parametrize(
+    ("vtep", "step"), [("127.0.0.1", "restart that agent"), ("127.0.0.2", "in the mesh")]
+)
+async def test_only_a_caller_outside_of_the_mesh_is_sent_to_it(h1, start, monkeypatch, vtep, step):
+    monkeypatch.setattr(callback, "CALLBACK_TIMEOUT_S", 0.1)
+    async with log_host(h1.store, "h2", remote_logs=False) as h2:
+        await h2.add("db")
+        silent = LiveHost(name="h2", vtep="127.0.0.3", abilities=(SENDS_LOGS,), encryption="wireguard")
+        lives = LiveHost(name="h1", vtep=vtep), silent
+        await h1.store.commit([], [Put(keys.host(live.name), encode(live)) for live in lives])
+        monkeypatch.setattr(callback, "source_towards", lambda _: "127.0.0.1")
+        (failure,) = await lines(await start("db"))
+        assert step in failure
+
+
+async def test_a_failing_check_follows_its_log_or_precedes_a_followed_one(h1, start):
+    (await h1.add("db", state="running")).say(b"line\n").check("\x01" * 100_000)
+    for follows, expected in (False, ["text", "check"]), (True, ["check", "text"]):
+        events = await start("db", follows=follows)
+        assert [(await anext(events))["type"] for _ in expected] == expected
+
+
+@pytest.mark.parametrize(("state", "failing_streak"), [("running", 0), ("exited", 3)])
+async def test_a_check_that_passes_again_or_has_stopped_is_left_out(h1, start, state, failing_streak):
+    (await h1.add("db", state=state)).check("old", failing_streak=failing_streak)
+    assert await lines(await start("db")) == []
+
+
+async def test_a_recreated_container_has_its_final_name_before_compose_renames_it(h1, start):
+    (await h1.add("08a2ded57776_shop-api-1", **API)).say(b"line\n")
+    assert (await anext(await start("api")))["container"] == "shop-api-1"
 
 
 async def test_the_store_gets_one_request_and_nothing_of_the_log(h1, start, monkeypatch):
