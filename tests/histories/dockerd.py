@@ -106,6 +106,7 @@ class Container:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     settings: dict = field(default_factory=dict)
     started_at: str = "0001-01-01T00:00:00Z"
+    finished_at: str = "0001-01-01T00:00:00Z"
     created: str = field(default_factory=lambda: datetime.now(UTC).isoformat())
     config: dict = field(default_factory=dict)
     mounts: tuple = ()
@@ -504,6 +505,7 @@ class Dockerd:
                     state = {"Status": container.state, "Error": container.error}
                     state |= {
                         "StartedAt": container.started_at,
+                        "FinishedAt": container.finished_at,
                         "Restarting": container.state == "restarting",
                         "ExitCode": container.exit_code,
                         "Health": {"Status": container.health} if container.health else None,

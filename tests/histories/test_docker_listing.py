@@ -13,6 +13,7 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.agent.report import containers as reporting
+from plait.docker.containers.failures import QUOTE_S, STABLE_S
 from plait.frontends.attachment_spec import AttachmentSpec
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
 from plait.frontends.engines.labels import ContainerSettings
@@ -175,6 +176,31 @@ async def test_crash_loops_write_at_a_bounded_rate(host, docker):
     await asyncio.sleep(WITHIN_S)
     assert await revision(host) - before <= 20 / reporting.WAIT_S + 1
     assert {record.restarts for record in (await listed(host)).values()} == {100}
+
+
+@pytest.mark.parametrize("labels", [{}, of_compose("web")])
+def test_a_crash_loop_with_changing_exit_codes_writes_at_a_bounded_rate(labels):
+    @on_host
+    async def loop(host, docker):
+        await start(docker, web := docker.create("web", labels, ("back",)))
+        await asyncio.sleep(WITHIN_S)
+        before, clock = await revision(host), asyncio.get_running_loop().time
+        offset = time.time() - clock()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(time, "time", lambda: clock() + offset)
+            for restarts in range(1, 121):
+                now = datetime.fromtimestamp(time.time(), UTC).isoformat()
+                docker.emit("container", "die", web.id, exitCode=str(restarts))
+                change(docker, web, "start", restarts=restarts, started_at=now, finished_at=now)
+                await asyncio.sleep(0.5)
+            await asyncio.sleep(WITHIN_S)
+            assert await revision(host) - before <= 60 / reporting.WAIT_S + 60 / QUOTE_S + 2
+            record = (await listed(host))["web"]
+            assert (record.is_failing, record.last_end.exit_code) == (True, 120)
+            await asyncio.sleep(STABLE_S)
+            assert not (await listed(host))["web"].is_failing
+
+    loop()
 
 
 @on_host

@@ -1,16 +1,24 @@
 """The hosts' reports of their containers, and their meaning for the load balancers that labels declare."""
 
+import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from plait.intent.cluster.containers import Containers, dated
 from plait.intent.cluster.host_states import HostState, OneOffs
-from plait.model.compose.applications import Application
+from plait.model.compose.applications import Application, project_option
+from plait.model.compose.compose_projects import runs
+from plait.model.engines.container_records import SENDS_LOGS, TURN_ON_LOGS
 from plait.model.entities import Declarer, Port, Problem, RunState, ServiceReport
-from plait.model.health import causes
+from plait.model.health import causes, fault_kinds
 from plait.model.health.faults import Fault
+from plait.model.messages import abridged
 from plait.model.services import Service
+from plait.reach.api import all_upgraded
+
+_LOGS = re.compile(r"'plait logs [^ '@]+(?:@([^ ']+))?")
 
 
 class ContainerReports:
@@ -79,6 +87,49 @@ class ContainerReports:
             is_notice=all(key in self.failures or self.state(*key) is RunState.STOPPED for key in located),
             is_planned=all(self.state(*key) for key in located),
         )
+
+
+def container_problems(containers: Containers) -> list[Problem]:
+    """Return the problems of the failing containers that belong to no service. A job's runs share one."""
+    if not all_upgraded(state.live for state in containers.hosts.values() if state.live):
+        return []
+    problems = {}
+    for record in sorted(filter(lambda one: one.is_failing, containers.records), key=lambda one: one.since):
+        if record.project and containers.is_current(record) and (record.is_one_off or not record.application):
+            name = f"{record.application}/{record.service}" if record.application else record.name
+            fault = fault_kinds.CONTAINER_FAILING(
+                fails="keeps restarting" if runs(record) else "has failed",
+                reason=dated(record.last_end) if record.last_end or runs(record) else "it can't start",
+                container=shlex.quote(record.name),
+                host=record.host,
+                options=project_option(record.project),
+            ).caused_by(causes.in_workload(record.project, name, record.host))
+            kind = "job" if record.application else "container"
+            problems[record.project, name, record.host] = fault.of(
+                kind, name, record.project, seen_by=record.host
+            )
+    return list(problems.values())
+
+
+def with_logs_turned_on(problem: Problem, hosts: Iterable[HostState]) -> Problem:
+    """Return a problem whose remedy, if it names `plait logs`, also turns on the logs that are off."""
+    if (command := _LOGS.search(problem.remedy)) is None or not problem.text.endswith(problem.remedy):
+        return problem
+    located = {
+        scope for cause in problem.causes for scope in cause if scope.startswith(causes.host_scope(""))
+    }
+    scopes = causes.on_hosts(command[1]) or located
+    off = [
+        state.host.name
+        for state in hosts
+        if state.live and state.health and not state.agentless and SENDS_LOGS not in state.live.abilities
+        if not scopes or causes.host_scope(state.host.name) in scopes
+    ]
+    if not off:
+        return problem
+    where = f"on {off[0]}" if len(off) == 1 else f"on each host ({abridged(', '.join(off), 60)})"
+    step = f"; for 'plait logs', {TURN_ON_LOGS.format(where=where)}"
+    return replace(problem, text=problem.text + step, remedy=problem.remedy + step)
 
 
 def start_remedy(containers: Mapping[str, Sequence[str]]) -> str:

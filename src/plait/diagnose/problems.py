@@ -41,6 +41,7 @@ from plait.model.entities import (
 )
 from plait.model.health import causes, fault_kinds
 from plait.model.health.accepted_problems import Acceptance, object_of
+from plait.model.messages import Message
 from plait.model.routing.external import Publication
 from plait.model.security.policy import Group
 from plait.model.security.restrictions import Selector
@@ -358,7 +359,7 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
     if dead:
         kind = fault_kinds.BACKENDS_DEAD if is_served else fault_kinds.SERVICE_DEAD
         count = f"{len(dead)} of {counted(len(state.backends), 'backend')}"
-        fault = kind(count=count, reason=f"{dead[0].name}: {dead[0].reason}", **named)
+        fault = kind(count=count, reason=f"{dead[0].shown_name}: {dead[0].reason}", **named)
         fault = fault.caused_by(*(causes.at_port(member.port) for member in dead))
     elif unchecked:
         fault = fault_kinds.BACKEND_UNCHECKED(backend=unchecked[0], reason=UNCHECKED, **named)
@@ -374,10 +375,13 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
     return fault.of("service", service.name, service.project)
 
 
-async def with_backends_as_causes(store: Store, host: HostState, one_offs: OneOffs) -> HostState:
+async def with_backends_as_causes(
+    store: Store, host: HostState, one_offs: OneOffs, silent: Set[str]
+) -> HostState:
     """Return a host whose problems with a `service` have their causes. Its agent knows no remote workload.
 
-    A problem that only one-offs cause is left out.
+    A problem that only one-offs cause is left out. One whose backends are all on `silent` hosts gets that as
+    its remedy, because their settings may be right.
     """
     if host.health is None or not any(problem.service for problem in host.health.problems):
         return host
@@ -389,8 +393,13 @@ async def with_backends_as_causes(store: Store, host: HostState, one_offs: OneOf
         backends = readable(Backend, (await store.snapshot(keys.backend.prefix(problem.service))).items)
         ports = list(readable(Port, await read_all(store, set(ports_of_backends(backends)))))
         lasting = [port for port in ports if not one_offs.has(port)]
+        located = replace(problem, causes=tuple(sorted(map(causes.at_port, lasting))))
+        if lasting and silent >= (hosts := {port.host or "" for port in lasting}):
+            remedy = f"first start the agent on {', '.join(sorted(hosts))}, where the backends are"
+            text = f"{Message.ending_in(problem.text, problem.remedy).problem}: {remedy}"
+            located = replace(located, text=text, remedy=remedy)
         if lasting or not ports:
-            problems.append(replace(problem, causes=tuple(sorted(map(causes.at_port, lasting)))))
+            problems.append(located)
     return replace(host, health=replace(host.health, problems=tuple(problems)))
 
 
@@ -400,13 +409,15 @@ def publication_problems(
     """Yield the published ports that no host serves, and those at which an agent has found no listener.
 
     Faults of a port or service are reported as theirs. A `held` host serves, but may not report its uplinks.
+    So does a host whose agent alone is down.
     """
+    unreported = {*held, *(state.host.name for state in hosts if state.health is None and not state.is_down)}
     uplinked = {(snat.network, host.host.name) for host in hosts if host.alive for snat in host.exits}
     networks = {network for network, _ in uplinked}
     for publication in readable(Publication, records):
         if publication.port is not None and publication.port not in ports.hosts:
             fault = fault_kinds.PUBLISHED_UNBOUND()
-        elif publication.host in held or (held and publication.host is None):
+        elif publication.host in unreported or (unreported and publication.host is None):
             continue
         elif (
             publication.floating is None and publication.host is None and publication.network not in networks

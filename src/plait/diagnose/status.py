@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from plait.diagnose.applications import application_problems
 from plait.diagnose.confinement import confinement_problems, copy_notices, hosts_with_copy
+from plait.diagnose.containers import container_problems, with_logs_turned_on
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.floating import floating_problems
 from plait.diagnose.hooks import FEATURE_STATUS
@@ -243,7 +244,9 @@ class Overview(msgspec.Struct, frozen=True):
     @property
     def present(self) -> tuple[Problem, ...]:
         """All problems, causes before their effects."""
-        return tuple(explained([problem for problem in self._findings() if not problem.is_notice]))
+        states = [host.state for host in self.hosts]
+        problems = (problem for problem in self._findings() if not problem.is_notice)
+        return tuple(explained([with_logs_turned_on(problem, states) for problem in problems]))
 
     @property
     def coded_notices(self) -> list[Problem]:
@@ -329,7 +332,8 @@ async def overview(store: Store) -> Overview:
     floating, published, admitted, applications, accepted = snapshots
     acceptances = next(readable(AcceptedProblems, accepted.items), AcceptedProblems()).in_force(time.time())
     one_offs = OneOffs(known)
-    known = [await with_backends_as_causes(store, state, one_offs) for state in known]
+    silent = {state.host.name for state in known if state.health is None}
+    known = [await with_backends_as_causes(store, state, one_offs, silent) for state in known]
     held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known
@@ -342,9 +346,10 @@ async def overview(store: Store) -> Overview:
         *await restriction_problems(store, known),
         *await open_dns_problems(store, known),
         *await application_problems(store, applications.items, known, containers, held.keys()),
+        *container_problems(containers),
         *await service_problems(store, services.items, known, ports, held.keys()),
         *await floating_problems(store, floating.items, known, held.keys()),
-        *publication_problems(published.items, known, ports, held.keys()),
+        *dict.fromkeys(publication_problems(published.items, known, ports, held.keys())),
     )
     store_problems, store_limits = split_notices(await store.problems())
     copies = await hosts_with_copy(shared, known, members)

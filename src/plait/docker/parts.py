@@ -63,7 +63,7 @@ class DockerParts:
         )
         self.dns_servers = DnsServers(site, networks, engine)
         self.health = ApplicationHealth(site.own.records, site.engine.faults)
-        self.listing = Listing(site, networks)
+        self.listing = Listing(site, networks, self.health)
 
         self.adopted = AdoptedNetworks(site, networks) if site.has_agent else None
         if self.adopted is not None:

@@ -17,7 +17,7 @@ from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.health.accepted_problems import object_of
 
 
-def texts(server: Server, *wanted: str) -> list[str]:
+def texts(server: Server, *wanted: str, timeout_s: float = 60) -> list[str]:
     """Wait until exactly these problems are listed, each as "STATE CODE OBJECT", and return their texts."""
     rows = {}
 
@@ -28,7 +28,7 @@ def texts(server: Server, *wanted: str) -> list[str]:
         return rows.keys() == set(wanted)
 
     with suppress(WaitedInVain):
-        wait_until(are_listed, "the problems are listed", timeout_s=60, every_s=1)
+        wait_until(are_listed, "the problems are listed", timeout_s=timeout_s, every_s=1)
     assert rows.keys() == set(wanted), rows
     return [rows[name] for name in wanted]
 
@@ -57,7 +57,7 @@ def test_a_killed_container_is_a_problem_but_no_stopped_one_and_none_from_before
     h1.engine.host.kill_agent(signal.SIGTERM)
     h1.start_agent()
     (text,) = texts(h1, failed)
-    assert "(exit code 137)" in text
+    assert "(exit code 137, SIGKILL, at " in text
     paste(h1, text)
     texts(h1)
 
@@ -91,7 +91,7 @@ def test_a_container_that_runs_out_of_memory_is_a_problem(h1: Server, tmp_path):
     h1.adopt("--all")
     texts(h1)
     h1.docker("exec", "--detach", "blog-db-1", "sh", "-c", ": >/grow")
-    assert "(out of memory)" in texts(h1, "error application-service-failed blog:db@h1")[0]
+    assert "(out of memory, at " in texts(h1, "error application-service-failed blog:db@h1")[0]
 
 
 @pytest.mark.slow

@@ -79,13 +79,13 @@ def test_each_host_of_a_placement_counts_and_speaks_only_for_itself(plait: Cli) 
     plait.ok("application", "place", "shop", "api", "h1", "h2")
     assert problems(plait) == ["service 'api' does not run on h2"]
     assert "see 'plait logs shop/api@h2'" in plait("status").out
-    loop = SERVICE_RESTARTS(service="api", host="h2", container="c", options="").of(
+    loop = SERVICE_RESTARTS(service="api", host="h2", container="c", reason="exit code 1", options="").of(
         "application", "shop", "default"
     )
     plait.put(health("h1", loop))
     assert problems(plait) == ["service 'api' does not run on h2"]
     plait.put(health("h2", loop))
-    assert problems(plait) == ["service 'api' keeps restarting on h2"]
+    assert problems(plait) == ["service 'api' keeps restarting on h2 (exit code 1)"]
     assert "h2: service" not in plait("status").out
     plait.put(Put(keys.health("h2"), encode(Health(host="h2", deploying=("shop/api",)))))
     assert problems(plait) == []

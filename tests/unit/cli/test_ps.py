@@ -11,8 +11,8 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.model.cluster.grants import Confinement, NetworkGrant
 from plait.model.codec import encode
-from plait.model.engines.container_records import End, PortRange, joined_ranges
-from plait.model.entities import Port
+from plait.model.engines.container_records import SENDS_LOGS, End, PortRange, joined_ranges
+from plait.model.entities import SAFE_DEFAULTS, LiveHost, Port
 from plait.model.routing.external import Publication
 from plait.model.security.policy import Protocol
 from plait.operations.lists import OwnFilter
@@ -277,3 +277,40 @@ def test_no_dump_export_or_bundle_has_a_record(shop, tmp_path):
     for content in ((tmp_path / "dump").read_bytes(), bundle, shop.ok("export").out.encode()):
         assert b"postgres:16" not in content
     assert shop.audit() == []
+
+
+def problems(plait) -> dict[str, str]:
+    rows = plait("problem", "list", "-o", "json").json
+    return {row["object"]: row["text"] for row in rows if row["code"] == "container-failing"}
+
+
+def upgraded(host: str, *abilities: str) -> Put:
+    live = LiveHost(name=host, vtep="192.0.2.1", abilities=(SAFE_DEFAULTS, *abilities))
+    return Put(keys.host(host), encode(live))
+
+
+def test_a_failing_container_of_no_service_is_a_problem_once_all_hosts_are_upgraded(plait):
+    failing = {"is_failing": True, "last_end": End(60, 9)}
+    run = {"state": "exited", "is_one_off": True, **failing}
+    records = (
+        container("mailer", "h2", **failing),
+        container("shop-dump-2", "h2", **run, finished_at=2),
+        container("shop-dump-1", "h2", **run, finished_at=1),
+        container("shop-api-1", "h2", **failing),
+        container("outdated", "h2", **failing, unseen_since=1),
+        container("well", "h2", last_end=End(60, 9)),
+    )
+    plait.put(*with_agent("h1"), *with_agent("h2"), *stored(*records))
+    plait.put(upgraded("h2", SENDS_LOGS))
+    assert problems(plait) == {}
+    plait.put(upgraded("h1"))
+    assert problems(plait) == {
+        "mailer:h2": "container mailer: it keeps restarting on h2 (exit code 9, at 1970-01-01T00:01:00Z): "
+        "see 'plait logs mailer@h2', or 'docker logs mailer' there, and fix or remove it",
+        "shop/dump:h2": "job shop/dump: it has failed on h2 (exit code 9, at 1970-01-01T00:01:00Z): "
+        "see 'plait logs shop-dump-2@h2', or 'docker logs shop-dump-2' there, and fix or remove it",
+    }
+    plait.put(upgraded("h2"))
+    step = "; for 'plait logs', set remote_logs = true in /etc/plait/plait.toml on h2 and restart its agent"
+    assert problems(plait)["mailer:h2"].endswith(step)
+    assert step in " ".join(plait("status").out.split())

@@ -5,6 +5,7 @@ import json
 from collections.abc import Sequence
 
 import pytest
+from msgspec.structs import replace
 from tests.support import scenery
 
 from plait.agent.faults import MAX_REPORTED, MAX_TEXT, Faults, first_faults
@@ -18,6 +19,7 @@ from plait.model.codec import encode
 from plait.model.entities import (
     FixedAddress,
     Health,
+    Host,
     LiveHost,
     PortState,
     PortStatus,
@@ -160,6 +162,23 @@ def test_a_held_host_is_the_only_problem_of_its_backends_and_published_ports(wor
     assert "host h1 is not alive" in world("status").out
     world.put(Put(keys.held("h1"), encode(HeldHost(host="h1", reason="it was restored"))))
     assert problems(world) == [("host", "h1", "error")]
+
+
+def test_a_host_whose_agent_is_down_is_no_problem_of_its_published_ports_or_a_sites_port(world) -> None:
+    publish(world)
+    world.ok("publish", "a", "8081:80", "--network", "ext", "--host", "h1")
+    service = world.ok("service", "show", "shop", "-o", "json").json["id"]
+    site = Problem(kind="host", name="h2", text="502: name a port", remedy="name a port", service=service)
+    named = replace(port_of(world, "a"), name="docker-0123abcd", workload="blog/web", aliases=("blog-web-1",))
+    world.put(health("h2", site), Put(keys.port(named.network, named.id), encode(named)))
+    assert "502: name a port" in world("status").out
+    unattended = Put(keys.inventory("h1"), encode(Host(name="h1", is_unattended=True)))
+    world.put(Delete(keys.host("h1")), Delete(keys.health("h1")), unattended)
+    world.ok("backend", "remove", "shop", "b")
+    assert {name for _, name, _ in problems(world)} == {"h1", "h2", "shop"}
+    out = " ".join(world("status").out.split())
+    assert "502: first start the agent on h1, where the backends are" in out
+    assert "(blog-web-1@h1: host 'h1' of container 'blog-web-1' is not alive" in out
 
 
 def test_why_finds_the_published_port_of_a_service_by_its_name(world, refused) -> None:

@@ -14,12 +14,13 @@ from plait.docker.containers.failures import (
     DEPLOY_S,
     Events,
     Observed,
-    fault_of,
+    faults_of,
     may_change_silently,
     observed,
     state_of,
 )
 from plait.docker.containers.health import ApplicationHealth
+from plait.docker.containers.last_ends import LastEnds
 from plait.frontends.engines.identity import Identity
 from plait.model.services import Readiness
 from plait.net.docker.containers import Container
@@ -48,6 +49,10 @@ def inspected(
     )
 
 
+def fault_of(*arguments, **options):
+    return next((fault for _, fault in faults_of(*arguments, **options)), None)
+
+
 def codes(*inspections: Container, now: float = 0) -> list[str]:
     fault = fault_of([reduce(observed, inspections, None)], "h1", now)
     return [fault.kind.code] if fault else []
@@ -70,12 +75,17 @@ class Host:
         self.health.note_list(["c"], "machine")
 
     def sees(
-        self, container: Container | None, *actions: str, project: str = "default", code: int = 1
+        self,
+        container: Container | None,
+        *actions: str,
+        project: str = "default",
+        code: int = 1,
+        at: int = 20,
     ) -> list[str]:
         """Return the codes after some events and an inspection."""
         actor = EventActor(attributes={"exitCode": str(code), "signal": str(code)})
         for action in actions:
-            self.health.note_event("c", DockerEvent(action=action, actor=actor, time_ns=20 * 10**9))
+            self.health.note_event("c", DockerEvent(action=action, actor=actor, time_ns=at * 10**9))
         self.health.note("c", container, project)
         return [problem.code for problem in self.faults.reported]
 
@@ -143,7 +153,8 @@ async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(m
     ],
 )
 def test_the_end_of_a_container_is_judged_by_its_state_and_its_events(ending, events, state, reason) -> None:
-    replicas = [Observed(inspected("exited", **ending), 0, events=events)]
+    container = inspected("exited", **ending)
+    replicas = [Observed(container, 0, events=events, end=LastEnds(ReplicaRecords("h1", None)).of(container))]
     fault = fault_of(replicas, "h1", 100)
     assert state_of(replicas, 100) == state
     assert reason in str(fault) if reason else fault is None
@@ -278,3 +289,135 @@ async def test_a_container_that_compose_has_only_created_is_not_for_docker_start
     ):
         host.sees(container)
         assert [report.idle for report in host.faults.containers.services] == [idle]
+
+
+def alone(status="running", *, policy="always", labels=None, **more) -> Container:
+    container = inspected(status, policy=policy, **more)
+    return msgspec.structs.replace(container, config=msgspec.structs.replace(container.config, labels=labels))
+
+
+def event(action: str, at: int, **attributes: str) -> DockerEvent:
+    return DockerEvent(action=action, actor=EventActor(attributes=attributes), time_ns=at * 10**9)
+
+
+LOST = "; earlier, a process ran out of memory"
+
+
+@pytest.mark.parametrize(
+    ("events", "reason"),
+    [
+        ("die:100:9 start:100", "exit code 9"),
+        ("die:100:139 start:100", "exit code 139, SIGSEGV"),
+        ("oom:99 die:100:137 start:100", "out of memory"),
+        ("die:100:137 oom:100 start:101", "out of memory"),
+        ("die:100:137 start:100 oom:110", "exit code 137, SIGKILL"),
+        ("oom:99 die:100:1 start:100", f"exit code 1{LOST}"),
+        ("oom:10 die:100:137 start:100", f"exit code 137, SIGKILL{LOST}"),
+        ("oom:99 kill:100:9 die:100:137 start:100", f"exit code 137, SIGKILL{LOST}"),
+        ("oom:98 die:99:137 start:99 die:100:137 start:100", "exit code 137, SIGKILL"),
+        ("oom:50 die:50:137 start:50", "exit code unknown"),
+        ("", "exit code unknown"),
+    ],
+)
+def test_the_last_end_outlasts_the_containers_restart_and_the_agents(events: str, reason: str) -> None:
+    host, running = Host(), inspected(started=100)
+    for action, at, code in ((*text.split(":"), "")[:3] for text in events.split()):
+        host.health.note_event("c", event(action, int(at), exitCode=code, signal=code))
+    for _ in range(2):
+        assert (str(end := host.health.ends.of(running)), end.at) == (reason, 100)
+        host.start_agent()
+    host.sees(None)
+    host.start_agent()
+    assert not host.health.ids
+
+
+def test_an_end_without_its_events_is_taken_from_an_inspection_before_the_restart() -> None:
+    ends = Host().health.ends
+    assert ends.of(inspected(FinishedAt="0001-01-01T00:00:00Z")) is None
+    ends.of(inspected("restarting", ExitCode=137, OOMKilled=True))
+    assert str(ends.of(inspected())) == "out of memory"
+    assert str(ends.of(inspected("exited", ExitCode=128, Error="no such file"))) == "out of memory"
+
+
+async def test_a_crash_loop_quotes_a_newer_end_only_twice_a_minute(monkeypatch) -> None:
+    monkeypatch.setattr("time.time", lambda: 0)
+    host, texts = Host(), []
+    host.faults.on_change = lambda problems: texts.append(problems[0].text)
+    for at in range(1, 101):
+        host.sees(inspected(restarts=at, started=at), "die", "start", code=at, at=at)
+    assert [text.split("(")[1].split(",")[0] for text in texts] == [f"exit code {n}" for n in (3, 33, 63, 93)]
+    assert "keeps restarting on h1 (exit code 3, at 1970-01-01T00:00:03Z): see" in texts[0]
+
+
+def crash_slowly(host: Host, **options) -> None:
+    for number in range(4):
+        host.sees(
+            alone(restarts=number, started=45 * number + 1, **options), "die", code=9, at=45 * number + 1
+        )
+
+
+async def test_a_slow_loop_outside_of_compose_outlasts_the_agent_and_ends_when_it_is_stable(monkeypatch):
+    monkeypatch.setattr("time.time", lambda: 136 + 44)
+    crash_slowly(host := Host())
+    assert (host.health.failing, host.faults.reported, host.faults.containers.services) == ({"c"}, (), ())
+    host.start_agent()
+    monkeypatch.setattr("time.time", lambda: 136 + 90 - 0.001)
+    host.sees(alone(restarts=3, started=136))
+    assert host.health.failing == {"c"}
+    host.health.on_verdict = lambda id: changed.set()
+    changed = asyncio.Event()
+    monkeypatch.setattr("time.time", lambda: 136 + 90)
+    await asyncio.wait_for(changed.wait(), 30)
+    assert not host.health.failing
+
+
+@pytest.mark.parametrize(
+    ("after", "actions", "is_failing"),
+    [
+        (None, ["destroy"], False),
+        ({"status": "exited", "ExitCode": 137}, ["die", "stop"], False),
+        ({"status": "exited", "ExitCode": 0}, ["die"], False),
+        ({"status": "exited", "ExitCode": 9}, ["die"], True),
+        ({"status": "exited", "ExitCode": 9, "FinishedAt": "1970-01-02T00:00:00Z"}, ["die"], False),
+        ({"restarts": 0}, ["die", "stop", "start"], False),
+    ],
+)
+async def test_a_loop_outside_of_compose_lasts_if_docker_gives_up(monkeypatch, after, actions, is_failing):
+    monkeypatch.setattr("time.time", lambda: 140)
+    crash_slowly(host := Host(), policy="on-failure")
+    container = after and alone(**{"restarts": 3, "started": 136, "policy": "on-failure", **after})
+    host.sees(container, *actions, at=140)
+    assert bool(host.health.failing) == is_failing
+
+
+@pytest.mark.parametrize("policy", ["no", "always"])
+def test_a_plain_container_that_ends_once_is_no_problem(policy: str) -> None:
+    (host := Host()).sees(alone(policy=policy))
+    host.sees(alone("exited", policy=policy, ExitCode=1), "die")
+    assert not host.health.failing
+
+
+def test_a_loop_outside_of_plaits_networks_is_no_problem() -> None:
+    (host := Host()).sees(alone("restarting", restarts=7), project="")
+    assert not host.health.failing
+
+
+@pytest.mark.parametrize(("code", "expected"), [(0, set()), (2, {"c"})])
+def test_a_hook_is_a_problem_if_it_has_failed(code: int, expected: set[str]) -> None:
+    (host := Host()).health.note_event("c", event("die", 20))
+    host.health.note("c", alone("exited", policy="no", ExitCode=code), "default", is_hook=True)
+    assert host.health.failing == expected
+
+
+def test_a_failed_job_is_a_problem_until_a_run_of_that_job_succeeds() -> None:
+    def labels(job: str) -> dict[str, str]:
+        named = {"compose.project": "shop", "compose.service": job, "compose.oneoff": "False", "job.id": "1"}
+        return {f"com.docker.{name}": value for name, value in named.items()}
+
+    (host := Host()).sees(failed := alone("exited", policy="no", labels=labels("dump"), ExitCode=1), "die")
+    for job, code, expected in ("other", "0", {"c"}), ("dump", "1", {"c"}), ("dump", "0", set()):
+        host.health.note_event("next", event("die", 30, exitCode=code, **labels(job)))
+        assert host.health.failing == expected
+    host.start_agent()
+    host.sees(failed)
+    assert not host.health.failing

@@ -7,7 +7,8 @@ images          the labels and the content of their images, also of deleted ones
 describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one
 expected_starts containers that are created: the host claims addresses for them
-failures        the rule by which a Compose container is a problem
+last_ends       how each container has last ended, which Docker forgets at its restart
+failures        the rule by which a container is a problem
 health          the host's report of those problems, and of its services' states
 listing         the records that `plait ps` lists
 roster          containers until they are removed: their groups, addresses and services

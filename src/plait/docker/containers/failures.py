@@ -1,7 +1,7 @@
-"""The one rule by which a Compose container is a problem, from Docker's inspections and events. Pure.
+"""The one rule by which a container is a problem, from Docker's inspections and events. Pure.
 
-Rule 1: a container is a problem if it is unhealthy, in a crash loop, or has failed and has no successor. The
-fault belongs to its service on this host, so it lasts while one failing container replaces another.
+Rule 1: a service's container is a problem if it is unhealthy, in a crash loop, or has failed and has no
+successor. The fault belongs to its service on this host, so it lasts while failing containers replace it.
 Rule 2: `RESTARTS` restarts, each within `STREAK_S` of the last, are a crash loop. It ends when the container
 has run twice as long as the last time, and at least `STABLE_S`, or exits with 0 after `WORK_S`.
 Rule 3: no exit code after `docker stop` is a failure. Only the event `stop` shows that, and `docker kill`
@@ -9,17 +9,20 @@ sends none (moby, daemon/stop.go). If the agent has missed the events, a stop si
 Rule 4: a container that had ended before the agent saw it in Plait's networks counts as stopped.
 Rule 5: Compose replaces all containers before it starts the first, so a new one has `DEPLOY_S` for its start.
 Rule 6: a container may fail its health check within its grace period after a stop signal, while it drains.
-Rule 7: a container has run out of memory only if SIGKILL has ended it. Docker's `OOMKilled` also stays set
-for the whole run after the kernel has killed any other of its processes (moby, daemon/monitor.go).
+Rule 7: any other container is a problem in a crash loop, also after Docker has given that up. A hook or a
+job's run is one if it has failed.
 Rule 8: no fault quotes Docker's error, because that may have a password, such as one in a mount's options.
+Rule 9: the fault of a crash loop takes a newer end only every `QUOTE_S`, because each change is a write.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
 
+from plait.intent.cluster.containers import dated
 from plait.model.compose.applications import project_option
+from plait.model.engines.container_records import SIGNALLED, End
 from plait.model.entities import DEFAULT_PROJECT, RunState
 from plait.model.health import fault_kinds
 from plait.model.health.faults import Fault
@@ -30,10 +33,8 @@ STREAK_S = 600.0
 STABLE_S = 20.0
 WORK_S = 10.0
 DEPLOY_S = 45.0
+QUOTE_S = 30
 _USUAL_GRACE_S, _UNLIMITED_GRACE_S = 10, 600
-_SIGNALLED = 128
-"""A process that a signal ends has this exit code, plus the signal's number."""
-_KILLED = _SIGNALLED + 9
 _NO_START = (
     "see 'docker inspect -f {{{{.State.Error}}}} {container}' there, fix the cause, and run "
     "'docker start {container}'"
@@ -44,12 +45,14 @@ class Events(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The part of a container's past that no inspection shows. Times are Docker's, in seconds since 1970.
 
     `runs`: at its last inspection. `is_interrupted`: it ran when Docker ended, and has not run since.
+    `loop_run_s`: the duration of its last whole run in a crash loop.
     """
 
     runs: bool = False
     is_interrupted: bool = False
     died_at: float = 0
     stopped_at: float = 0
+    loop_run_s: float = 0
 
 
 class Observed(NamedTuple):
@@ -62,6 +65,10 @@ class Observed(NamedTuple):
     events: Events | None = None
     """None for a container of rule 4."""
     signalled_at: float = 0
+    end: End | None = None
+    """The end that its fault quotes."""
+    is_task: bool = False
+    """Whether it is a hook, or the run of a job."""
 
     def signalled(self, signal: int | None, at: float) -> "Observed":
         """A container that was unhealthy before its stop stays so, or a restarter would hide that."""
@@ -104,8 +111,16 @@ class Observed(NamedTuple):
         return state.status == "restarting" or now < self.stable_at
 
 
-def observed(before: Observed | None, container: Container) -> Observed:
-    """Return the state after an inspection. Docker counts restarts by the policy until a user's start."""
+def observed(before: Observed | None, container: Container, end: End | None = None) -> Observed:
+    """Return the state after an inspection, and its last `end`."""
+    if before and before.end and before.end.exit_code is not None and before.streak >= RESTARTS:
+        is_held = end and container.state.running and 0 < end.at - before.end.at < QUOTE_S
+        end = before.end if is_held else end
+    return _counted(before, container)._replace(end=end)
+
+
+def _counted(before: Observed | None, container: Container) -> Observed:
+    """Docker counts restarts by the policy until a user's start."""
     if before is None or container.restart_count < before.container.restart_count:
         # The times of earlier restarts are unknown. They count, so that a loop outlasts the agent's restart.
         return Observed(container, container.restart_count)
@@ -126,25 +141,32 @@ def state_of(replicas: Sequence[Observed], now: float) -> RunState:
     return min((_state(replica, now) for replica in replicas), key=list(RunState).index)
 
 
-def fault_of(
+def faults_of(
     replicas: Sequence[Observed], host: str, now: float, *, project: str = DEFAULT_PROJECT
-) -> Fault | None:
-    """Return the fault of a service that has these containers on a host, by rule 1."""
+) -> Iterator[tuple[str, Fault]]:
+    """Yield the failing containers of a service by rule 1, as their ids and faults, the gravest first."""
     service = replicas[0].container.origin.service
     named = {"service": service, "host": host, "options": project_option(project)}
     for replica in replicas:
         if replica.is_looping(now):
-            return fault_kinds.SERVICE_RESTARTS(container=replica.container.name, **named)
+            name, reason = replica.container.name, dated(replica.end)
+            yield replica.container.id, fault_kinds.SERVICE_RESTARTS(container=name, reason=reason, **named)
     for container in (replica.container for replica in replicas if now >= replica.stop_due_at):
         if _is_unhealthy(container):
-            return fault_kinds.SERVICE_UNHEALTHY(container=container.name, **named)
+            yield container.id, fault_kinds.SERVICE_UNHEALTHY(container=container.name, **named)
     for replica in replicas:
         if (reason := _failure(replica, now)) and not _has_successor(replica.container, replicas):
             name = replica.container.name
             fault = fault_kinds.SERVICE_FAILED(container=name, reason=reason, **named)
-            has_no_log = replica.container.has_failed_start
-            return fault.with_remedy(_NO_START.format(container=name)) if has_no_log else fault
-    return None
+            if replica.container.has_failed_start:
+                fault = fault.with_remedy(_NO_START.format(container=name))
+            yield replica.container.id, fault
+
+
+def fails_alone(one: Observed, now: float) -> bool:
+    """Whether a container of no service is a problem, by rule 7."""
+    has_ended_in_loop = one.streak >= RESTARTS and one.container.state.finished_at_s < one.stable_at
+    return one.is_looping(now) or ((one.is_task or has_ended_in_loop) and bool(_failure(one, now)))
 
 
 def may_change_silently(container: Container) -> bool:
@@ -174,22 +196,22 @@ def _state(replica: Observed, now: float) -> RunState:
         return RunState.STOPPED if container.state.status == "paused" else RunState.RUNNING
     if now < replica.start_due_at:
         return RunState.STARTING
-    is_stopped = replica.events is None or _was_stopped(container, replica.events)
+    is_stopped = replica.events is None or _was_stopped(replica, replica.events)
     return RunState.STOPPED if is_stopped else RunState.ENDED
 
 
-def _was_stopped(container: Container, events: Events) -> bool:
+def _was_stopped(replica: Observed, events: Events) -> bool:
     """Whether a container's owner has stopped it by rule 3, is removing it, or has never started it."""
-    state = container.state
+    container, state = replica.container, replica.container.state
     if state.status == "removing":
         return True
     if container.has_failed_start or events.is_interrupted:
         return False
     if not container.has_run or not state.has_started_after(events.stopped_at):
         return True
-    if _is_out_of_memory(container) or not state.has_started_after(events.died_at):
+    if (replica.end and replica.end.is_out_of_memory) or not state.has_started_after(events.died_at):
         return False
-    return container.always_restarts or state.exit_code - _SIGNALLED in container.stop_signals
+    return container.always_restarts or state.exit_code - SIGNALLED in container.stop_signals
 
 
 def _failure(replica: Observed, now: float) -> str:
@@ -201,14 +223,7 @@ def _failure(replica: Observed, now: float) -> str:
         return "it can't start"
     if replica.events.is_interrupted:
         return "it ended with Docker or its host, and was not restarted"
-    if _is_out_of_memory(replica.container):
-        return "out of memory"
-    earlier = "; earlier, the kernel killed one of its processes for memory" if state.oom_killed else ""
-    return f"exit code {state.exit_code}{earlier}" if state.exit_code else ""
-
-
-def _is_out_of_memory(container: Container) -> bool:
-    return container.state.oom_killed and container.state.exit_code == _KILLED
+    return dated(replica.end) if state.exit_code else ""
 
 
 def _has_successor(failed: Container, replicas: Sequence[Observed]) -> bool:

@@ -55,6 +55,7 @@ _ENGINE = "Docker engine"
 _CHANGES = (
     "start",
     "die",
+    "oom",
     "stop",
     "destroy",
     "rename",
@@ -64,7 +65,7 @@ _CHANGES = (
     "health_status",
     "update",
 )
-"""Actions after which a container has another state, name or restart policy."""
+"""Actions after which a container has another state, last end, name or restart policy."""
 
 
 class ContainerFollower:
@@ -370,7 +371,8 @@ class ContainerFollower:
                 )
             has_answered, container = True, None if inspected is None else inspected.container
             self._list(id, inspected)
-            self._parts.health.note(id, container, await self._project_of(container))
+            is_hook = inspected is not None and inspected.identity.is_hook
+            self._parts.health.note(id, container, await self._project_of(container), is_hook=is_hook)
             self._networks.inspections.put(id, shown)
             await self._parts.leftovers.note(id, container, search)
             problems = await self._parts.guard.follow(id, container)
@@ -430,12 +432,8 @@ class ContainerFollower:
         return self._reconciler.spared.has((port.id for port in ports if port), guest_since=since)
 
     async def _project_of(self, container: Container | None) -> str:
-        """Return the project of a Compose container's first network of Plait's; "" if it has none."""
-        if (
-            container is None
-            or not container.origin.project
-            or not (owner := await self._parts.guests.owner_of(container))
-        ):
+        """Return the project of a container's first network of Plait's; "" if it has none."""
+        if container is None or not (owner := await self._parts.guests.owner_of(container)):
             return ""
         return next(self._parts.listing.projects_of(owner), "")
 

@@ -1,26 +1,38 @@
-"""Reports the states and the failures (`failures.py`) of this host's Compose containers.
+"""Judges this host's containers (`failures.py`), and reports the states and the failures of Compose's.
 
 A container is watched if it is in one of Plait's networks, or belongs to an application of this host. The
-events of a watched container are on the host's disk until it is removed.
+events of a watched container are on the host's disk until it is removed. A container of no service is judged
+alone, and only its record has the verdict (`diagnose/containers.py`).
 """
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from itertools import chain
 
 from msgspec.structs import replace
 
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
-from plait.docker.containers.failures import Events, Observed, fault_of, observed, state_of
+from plait.docker.containers.failures import (
+    RESTARTS,
+    Events,
+    Observed,
+    fails_alone,
+    faults_of,
+    observed,
+    state_of,
+)
+from plait.docker.containers.last_ends import LastEnds
 from plait.model.compose.applications import Application
 from plait.model.entities import ServiceReport
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import ComposeOrigin, Container, is_job_run
 from plait.net.docker.objects import DockerEvent
 from plait.store import keys
 
 _NOTES, _DOCKERS_RUN = "events of container", "run of Docker"
+_ALONE = "/"
+"""It precedes the id of a container of no service, in place of a Compose project."""
 
 
 class ApplicationHealth:
@@ -28,6 +40,10 @@ class ApplicationHealth:
 
     def __init__(self, records: ReplicaRecords, faults: Faults) -> None:
         self._records, self._faults = records, faults
+        self.ends = LastEnds(records)
+        self.failing: set[str] = set()
+        self.on_verdict: Callable[[str], None] = lambda id: None
+        """Gets the id of each container that enters or leaves `failing`."""
         self._names: dict[str, str] = {}
         """The Compose project of each container."""
         self._projects: dict[str, str] = {}
@@ -47,7 +63,7 @@ class ApplicationHealth:
     @property
     def ids(self) -> Collection[str]:
         """The containers that it knows. They may have been removed while events were missed."""
-        return self._names.keys() | self._events.keys() | self._one_offs.keys()
+        return {*self._names, *self._events, *self._one_offs, *self.ends.ids}
 
     @property
     def idle(self) -> list[str]:
@@ -82,6 +98,7 @@ class ApplicationHealth:
     def note_event(self, id: str, event: DockerEvent) -> None:
         """Take an event of a container. Its inspection has to follow."""
         events, at = self._events.get(id, Events()), event.time_ns / 1e9 or time.time()
+        self.ends.note_event(id, event, int(at))
         match event.action:
             case "start":
                 self._events[id] = replace(events, is_interrupted=False)
@@ -92,42 +109,66 @@ class ApplicationHealth:
                 self._events[id] = replace(events, stopped_at=at)
             case "die":
                 self._events[id] = replace(events, died_at=at)
+                has_succeeded = event.actor.attributes.get("exitCode") == "0"
                 if seen := self._seen.get(self._names.get(id, "")):
                     # After its restart, an inspection always has exit code 0.
-                    seen[id] = seen[id]._replace(has_succeeded=event.actor.attributes.get("exitCode") == "0")
+                    seen[id] = seen[id]._replace(has_succeeded=has_succeeded)
+                if has_succeeded and is_job_run(event.actor.attributes):
+                    self._dismiss_runs(ComposeOrigin.of_any(event.actor.attributes), at)
+
+    def _dismiss_runs(self, job: ComposeOrigin, at: float) -> None:
+        """Count a job's failed runs as stopped. Docker keeps them, and removes the run that has succeeded."""
+        for id in list(self.failing):
+            labels = self._seen[self._names[id]][id].container.labels
+            if is_job_run(labels) and ComposeOrigin.of_any(labels)[:2] == job[:2]:
+                self._events.put(id, replace(self._events[id], stopped_at=at, is_interrupted=False))
+                self._judge(self._names[id])
 
     def note_attempt(self, id: str) -> None:
         """Take a container that is about to start. If that fails, Docker sends no event of the container."""
         self._events.setdefault(id, Events())
 
-    def note(self, id: str, container: Container | None, project: str) -> None:
+    def note(self, id: str, container: Container | None, project: str, *, is_hook: bool = False) -> None:
         """Take an inspection, and the project of the container's networks. None: the container is gone."""
         if self._awaited:
             self._awaited.discard(id)
         self._one_offs.pop(id, None)
         if container is not None and container.is_one_off and container.state.running:
             self._one_offs[id] = container.name
-        if container is not None and (name := container.origin.project):
-            self._names[id], self._projects[id] = name, project
-            seen = self._seen.setdefault(name, {})
-            seen[id] = observed(seen.get(id), container)
-            self._events.put(id, self._events_after(container))
-        else:
+        is_task = container is not None and (is_hook or is_job_run(container.labels))
+        name = "" if container is None else container.origin.project
+        if container is None:
+            self.ends.forget(id)
+        elif not name and project and (is_task or container.restarts):
+            name = _ALONE + id
+        if (former := self._names.get(id, name)) != name:
+            del self._names[id], self._seen[former][id], self._projects[id]
+            self._mark(id, is_failing=False)
+            self._judge(former)
+        if container is None or not name:
             self._events.put(id, None)
-            if name := self._names.pop(id, ""):
-                del self._seen[name][id], self._projects[id]
-        if name:
-            self._judge(name)
-        else:
             self._report_services()
+            return
+        self._names[id], self._projects[id] = name, project
+        seen = self._seen.setdefault(name, {})
+        one = observed(seen.get(id), container, self.ends.of(container))._replace(is_task=is_task)
+        seen[id] = one if id in seen else one._replace(ran_s=self._events.get(id, Events()).loop_run_s)
+        self._events.put(id, self._events_after(seen[id]))
+        self._judge(name)
 
-    def _events_after(self, container: Container) -> Events | None:
-        if not self._project_of(container.id):
+    def _events_after(self, one: Observed) -> Events | None:
+        if not self._project_of(one.container.id):
             return None
-        events = self._events.get(container.id)
-        if container.state.running:
-            return replace(events or Events(), runs=True, is_interrupted=False)
+        events = self._events.get(one.container.id)
+        if one.container.state.running:
+            run_s = one.ran_s if one.streak >= RESTARTS else 0
+            return replace(events or Events(), runs=True, is_interrupted=False, loop_run_s=run_s)
         return events and replace(events, runs=False)
+
+    def _mark(self, id: str, *, is_failing: bool) -> None:
+        if is_failing != (id in self.failing):
+            self.failing ^= {id}
+            self.on_verdict(id)
 
     def _project_of(self, id: str) -> str:
         """Return the project in which a container is watched; "" if it is not."""
@@ -144,14 +185,19 @@ class ApplicationHealth:
     def _judge(self, name: str) -> None:
         now, host, seen = time.time(), self._records.host, self._seen[name].values()
         by_service: dict[tuple[str, str], list[Observed]] = {}
+        failing = set[str]()
         for one in sorted(seen, key=lambda one: one.container.created):
-            if project := self._project_of(id := one.container.id):
-                replicas = by_service.setdefault((project, one.container.origin.service), [])
-                replicas.append(one._replace(events=self._events.get(id)))
+            id, origin = one.container.id, one.container.origin
+            judged = one._replace(events=self._events.get(id))
+            if origin.project and (project := self._project_of(id)):
+                by_service.setdefault((project, origin.service), []).append(judged)
+            elif not origin.project and fails_alone(judged, now):
+                failing.add(id)
         problems, self._services[name] = [], []
         for (project, service), replicas in by_service.items():
-            if fault := fault_of(replicas, host, now, project=project):
-                problems.append(fault.of(Application.kind, name, project, seen_by=host))
+            if faults := list(faults_of(replicas, host, now, project=project)):
+                failing.update(id for id, _ in faults)
+                problems.append(faults[0][1].of(Application.kind, name, project, seen_by=host))
             stopped = (one.container for one in replicas if not one.container.state.running)
             idle = tuple(one.name for one in stopped if one.has_run or one.has_failed_start)
             state = state_of(replicas, now)
@@ -166,6 +212,8 @@ class ApplicationHealth:
                 )
             )
         self._faults.replace(f"application {name}", problems)
+        for id in self._seen[name]:
+            self._mark(id, is_failing=id in failing)
         deadlines = [one.stable_at if one.is_looping(now) else one.start_due_at for one in seen]
         deadlines += (one.stop_due_at for one in seen)
         if name in self._timers:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.health import ApplicationHealth
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines.labels import SWARM_SERVICE
 from plait.model.engines.container_records import (
@@ -40,10 +41,11 @@ _EVERYWHERE = ("0.0.0.0", "::")
 class Listing:
     """This host's containers of Docker's, as last inspected."""
 
-    def __init__(self, site: Site, networks: DockerNetworks) -> None:
+    def __init__(self, site: Site, networks: DockerNetworks, health: ApplicationHealth) -> None:
         self._records = site.own.records
         self._listed = site.own.containers
-        self._networks = networks
+        self._networks, self._health = networks, health
+        health.on_verdict = lambda id: self._put(id) if id in self._inspected else None
         self._inspected: dict[str, tuple[Container, ContainerRecord]] = {}
         self._guests: set[str] = set()
         self._records.watchers.append(self._records_changed)
@@ -64,7 +66,8 @@ class Listing:
         if container is None:
             self._listed.put(id, None)
             return
-        record = replace(record_of(container, self._records.host, time.time()), image_content=image_content)
+        record = record_of(container, self._records.host, time.time())
+        record = replace(record, image_content=image_content, last_end=self._health.ends.of(container))
         if before is not None:
             record = replace(record.after(before[1]), ports=before[1].ports if record.has_process else ())
         self._inspected[id] = container, record
@@ -92,7 +95,9 @@ class Listing:
     def _put(self, id: str) -> None:
         container, record = self._inspected[id]
         project, *others = dict.fromkeys(self.projects_of(self._owner_of(container))) or [""]
-        record = replace(record, project=project, is_shared=bool(others))
+        record = replace(
+            record, project=project, is_shared=bool(others), is_failing=id in self._health.failing
+        )
         self._listed.put(id, record if project or record.application else None)
 
     def _owner_of(self, container: Container) -> Container:

@@ -92,7 +92,7 @@ class Watcher:
         self._accepted = host.disk.notes(_ACCEPTED, AcceptedProblems).get("", AcceptedProblems())
         self._has_acceptances = asyncio.Event()
         self._sent: set[tuple[str, str]] = set()
-        """The names and texts of the open problems that the judge has sent."""
+        """The names and remedies of the open problems that the judge has sent."""
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -162,7 +162,7 @@ class Watcher:
         """Apply rule 1. Raises StoreError."""
         record = next(readable(JournalRecord, below(items, JOURNAL)), JournalRecord())
         sent = (incident.problem for incident in record.incidents if incident.sent is Stage.START)
-        self._sent = {(problem.name, problem.text) for problem in sent}
+        self._sent = {(problem.name, problem.remedy) for problem in sent}
         if not self._host.may_judge(self._host.name) or await self._is_other_judge(record.host):
             self._resign()
             return
@@ -238,7 +238,11 @@ class Watcher:
         applications = self._host.disk.find_all(Application, keys.placement.prefix())
         hosts = {(application.project, application.name): application.hosts for application in applications}
         for failure in self._host.faults.reported:
-            is_new = self._maintenance(outage) and (failure.name, failure.text) not in self._sent
+            # A crash loop's text changes with each end, and the judge may have added to a remedy.
+            is_sent = any(
+                name == failure.name and remedy.startswith(failure.remedy) for name, remedy in self._sent
+            )
+            is_new = self._maintenance(outage) and not is_sent
             if failure.kind == Application.kind and (is_new or identity_of(failure) in followed):
                 lacking = hosts.get((failure.project or "", failure.name), set()) & {
                     *self._host.silent_hosts()

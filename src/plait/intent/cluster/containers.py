@@ -4,9 +4,10 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, host_states
+from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import some
 from plait.intent.lookup.names import network_of_port
-from plait.model.engines.container_records import ContainerRecord
+from plait.model.engines.container_records import ContainerRecord, End
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.messages import Message
 from plait.store import keys, screened
@@ -75,6 +76,11 @@ def containers_among(items: Items, hosts: Collection[HostState], project: str | 
 def networks_of(record: ContainerRecord) -> set[str]:
     """Return the ids of the Plait networks in which a container has ports now."""
     return set(filter(None, map(network_of_port, record.ports)))
+
+
+def dated(end: End | None) -> str:
+    """Return an end for a problem's text, like "out of memory, at 2027-01-02T13:23:37Z"."""
+    return f"{end}, at {utc_text(end.at)}" if end else "exit code unknown"
 
 
 def _of_their_authors(items: Items) -> Iterator[ContainerRecord]:

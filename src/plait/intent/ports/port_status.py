@@ -60,10 +60,12 @@ def not_ready(port: Port, hosts: Mapping[str, LiveHost], status: PortStatus | No
     if port.host is None:
         command = f"plait port set {port.name} --host HOST{project_option(port.project)}"
         return f"port {port.name!r} is on no host: '{command}' puts it on one"
+    is_renamed = port.container_name not in (None, port.name)
+    called = f"container {port.container_name!r}" if is_renamed else f"port {port.name!r}"
     if port.host not in hosts:
-        return f"host {port.host!r} of port {port.name!r} is not alive: start its agent"
+        return f"host {port.host!r} of {called} is not alive: start its agent"
     if status is None or status.sequence != port.sequence:
-        return f"port {port.name!r} is not up: its host {port.host!r} has not reported it yet"
+        return f"{called} is not up: its host {port.host!r} has not reported it yet"
     if status.state is not PortState.UP:
-        return f"port {port.name!r} is {status.state} on host {port.host!r}: {status.reason}"
+        return f"{called} is {status.state} on host {port.host!r}: {status.reason}"
     return ""

@@ -39,6 +39,14 @@ class BackendState(msgspec.Struct, frozen=True):
         return self.backend.key if self.port is None else self.port.name
 
     @property
+    def shown_name(self) -> str:
+        """As `name`, but CONTAINER@HOST if its port is not named after its container."""
+        container = self.port and self.port.container_name
+        return (
+            f"{container}@{self.port.host}" if self.port and container not in (None, self.name) else self.name
+        )
+
+    @property
     def is_alive(self) -> bool:
         return not self.reason
 

@@ -852,7 +852,7 @@ SERVICE_UNHEALTHY = _of_replica(
 )
 SERVICE_RESTARTS = _of_replica(
     "application-service-restarts",
-    "service {service!r} keeps restarting on {host}",
+    "service {service!r} keeps restarting on {host} ({reason})",
     "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there",
 )
 SERVICE_FAILED = _of_replica(
@@ -860,6 +860,12 @@ SERVICE_FAILED = _of_replica(
     "service {service!r} has failed on {host} ({reason})",
     "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there, then run "
     "'docker start {container}' there, or deploy a fix; remove the container only if no service waits for it",
+)
+CONTAINER_FAILING = FaultKind(
+    "container-failing",
+    "it {fails} on {host} ({reason})",
+    "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there, and fix or remove it",
+    subject="{host}",
 )
 SERVICE_IDLE = _notice(
     "application-service-idle",

@@ -103,7 +103,7 @@ async def _refuse_application(context: Context, records: Iterable[ContainerRecor
 
 
 def _position(record: ContainerRecord) -> tuple[object, ...]:
-    """Failing containers come first. The replicas of a service follow each other, and web-2 comes before web-10."""
+    """Failing ones come first, the replicas of a service follow each other, and web-2 precedes web-10."""
     host, name = (_NUMBER.sub(lambda found: found[0].zfill(12), text) for text in (record.host, record.name))
     service = not record.application, record.application, record.service
     return not is_failing(record), *service, host, name, record.id
