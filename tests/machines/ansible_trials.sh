@@ -358,7 +358,7 @@ an_orphan_is_removed_on_request() {
 }
 
 end_pinboard() {
-    on h1 <<<'plait application end pinboard --yes'
+    on h1 <<<'plait application end pinboard'
     eventually h1 '[ -z "$(docker ps -aqf name=pinboard)" ]'
     eventually h2 '[ -z "$(docker ps -aqf name=pinboard)" ]'
 }
@@ -385,16 +385,15 @@ a_ci_user_deploys_through_sudo() {
         cp tests/machines/registry.py "$place/$host/root"
         on "$host" <<'END'
 systemd-run --quiet --unit=registry python3 /root/registry.py /root/image.tar "$(dpkg --print-architecture)"
-name=ci-$(plait config show host -o json | grep -ow 'h[12]' | head -n 1)
-install -d -o admin "/srv/$name" /home/admin/.docker
-cd "/srv/$name"
+install -d -o admin /srv/ci /home/admin/.docker
+cd /srv/ci
 echo 'services: {app: {image: "127.0.0.1:5000/private", stop_signal: SIGKILL, environment: {KEY: "${KEY:?}"}}}' >compose.yaml
 if KEY=1 plait docker deploy 2>/root/said; then exit 1; fi
 grep -i 'auth' /root/said
 echo "{\"auths\": {\"127.0.0.1:5000\": {\"auth\": \"$(printf ci:trial | base64)\"}}}" >/home/admin/.docker/config.json
 KEY=$(echo S-cret-of-ci | sed s/-/e/) setpriv --reuid admin --regid admin --init-groups env HOME=/home/admin plait docker deploy
-docker exec "$name-app-1" sh -c 'echo $KEY' | grep -qx 'S.cret-of-ci'
-plait application end "$name" --yes
+docker exec ci-app-1 sh -c 'echo $KEY' | grep -qx 'S.cret-of-ci'
+plait application end ci
 systemctl stop registry
 END
     done
