@@ -1,0 +1,184 @@
+"""Takes one step of `plugin_utils/moves.py` on a host."""
+
+import fcntl
+import json
+import os
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from ansible.module_utils.basic import AnsibleModule
+
+from ..module_utils import data_folders, env_files, host
+
+_LOCK = "/run/plait-ansible-move.lock"
+_MOVES = {"check": ("--remove", "--dry-run"), "stop": ("--remove",), "start": ("--add",)}
+_LAST_LINES = 40
+
+
+class Steps:
+    """Methods raise ValueError and OSError."""
+
+    def __init__(self, module: AnsibleModule) -> None:
+        self.module, self.services, self.mounts = module, module.params["services"], module.params["mounts"]
+        self.folder = Path(module.params["path"]).expanduser()
+        self.secrets = env_files.Secrets([host.text_of(self.folder / ".env")])
+
+    def take(self, step: str) -> dict[str, Any]:
+        if step in _MOVES:
+            self._run(host.PLAIT, "docker", "move", *_MOVES[step], "--only", *self.services)
+            return self.look() if step == "stop" else {}
+        return getattr(self, step)() or {}
+
+    def look(self) -> dict[str, Any]:
+        """`starts`: when the services' containers have last started. `down_s`: since a move's stop."""
+        rows, containers = self._rows(), self._containers("--all")
+        own = [c for c in containers if self._is_own(c["Config"]["Labels"] or {})]
+        starts = [c["State"]["StartedAt"] for c in own if not c["State"]["StartedAt"].startswith("0001")]
+        left = [time.time() - row["left_at"] for row in rows if row["left_at"]]
+        mounts = [self._described(row, containers) for row in rows]
+        return {"mounts": mounts, "starts": starts, "down_s": max(left, default=None)}
+
+    def assume(self) -> dict[str, Any]:
+        """Return the free space for the source's mounts."""
+        blank = {"digest": "", "type": "", "is_in_use": False}
+        places = ("" if mount["volume"] else mount["host_path"] for mount in self.mounts)
+        return {"mounts": [m | blank | self._space(at) for m, at in zip(self.mounts, places, strict=True)]}
+
+    def prepare(self) -> dict[str, Any]:
+        """Get the images, and create the volumes as Compose would. Its `create` would fill them."""
+        config = json.loads(self._compose("config", "--format=json"))
+        self.secrets.add_project(config["name"], config["services"])
+        services = {name: one for name, one in config["services"].items() if "provider" not in one}
+        images = {name: one.get("image", f"{config['name']}-{name}") for name, one in services.items()}
+        needed = {images[name]: name for name in self.services if name in images}
+        if built := [name for name in services if "build" in services[name] and images[name] in needed]:
+            self._compose("build", *built)
+        for image, name in needed.items():
+            if not host.output_of(self.module, "docker", "image", "inspect", image):
+                self._compose("pull", "--quiet", name)
+        rows = self._rows()
+        lacking = {row["volume"] for row in rows} - {*self._run("docker", "volume", "ls", "--quiet").split()}
+        for key, volume in config.get("volumes", {}).items():
+            if volume["name"] not in lacking:
+                continue
+            if volume.get("external"):
+                raise ValueError(f"the external volume {volume['name']!r} is missing: create it there")
+            labels = {"com.docker.compose.project": config["name"], "com.docker.compose.volume": key}
+            options = [f"--label={k}={v}" for k, v in (volume.get("labels", {}) | labels).items()]
+            options += (f"--opt={k}={v}".replace("$$", "$") for k, v in volume.get("driver_opts", {}).items())
+            self._run(
+                "docker", "volume", "create", "-d", volume.get("driver", "local"), *options, volume["name"]
+            )
+        self.mounts = rows
+        self.discard()
+        return self.look()
+
+    def discard(self) -> None:
+        for mount in (mount for mount in self.mounts if mount["host_path"] and mount["kind"] == "data"):
+            data_folders.discard(Path(mount["host_path"]).resolve())
+
+    def clear(self) -> dict[str, Any]:
+        """Set the present files aside: those of a volume in a new volume, others beside their folder."""
+        lines, suffix = [], time.strftime("before-%Y%m%d-%H%M%S", time.gmtime())
+        for mount, path in self._unused():
+            if entries := data_folders.entries(path):
+                aside = place = path.with_name(f"{path.name}.{suffix}")
+                if mount["volume"] and path.name == "_data":
+                    name = self._run("docker", "volume", "create", f"{mount['volume']}.{suffix}").strip()
+                    aside, place = path.parent.with_name(name) / "_data", f"the volume {name}"
+                aside.mkdir(exist_ok=True)
+                if path.is_dir():
+                    self._run("chown", f"--reference={path}", str(aside))
+                    aside.chmod(path.stat().st_mode)
+                for first in range(0, len(entries), 1000):
+                    self._run("mv", "-t", str(aside), *map(str, entries[first : first + 1000]))
+                lines.append(f"had files in {mount['source']}, which are now in {place}")
+            data_folders.incoming(path, mount["origin"]["type"]).mkdir(0o700, parents=True)
+        return {"set_aside": lines}
+
+    def install(self) -> None:
+        for mount, path in self._unused():
+            data_folders.install(path, mount["origin"]["type"])
+            self._run("sync", "--file-system", str(path))
+
+    def _unused(self) -> Iterator[tuple[Mapping[str, Any], Path]]:
+        """Another run may have finished the move since the look."""
+        containers = self._containers()
+        for mount in self.mounts:
+            if self._is_in_use(mount, containers):
+                raise ValueError(f"a container uses {mount['source']} now: run this again")
+            yield mount, Path(mount["host_path"])
+
+    def _described(self, row: dict[str, Any], containers: list[dict[str, Any]]) -> dict[str, Any]:
+        if not row["host_path"] or row["kind"] == "no-data" or row["is_remote"]:
+            return row | {"type": ""}
+        path = Path(row["host_path"]).resolve()
+        row |= {"host_path": str(path), **data_folders.facts(path), **self._space(str(path))}
+        is_systems = self.folder.resolve().is_relative_to(path) or (
+            data_folders.entries(path) and host.output_of(self.module, "dpkg-query", "--search", str(path))
+        )
+        return row | {"is_in_use": bool(is_systems) or self._is_in_use(row, containers)}
+
+    @staticmethod
+    def _is_in_use(mount: Mapping[str, Any], containers: list[dict[str, Any]]) -> bool:
+        used = (one for c in containers if c["State"]["Running"] for one in c["Mounts"] if one["Source"])
+        return any(
+            one.get("Name") == mount["source"]
+            or Path(one["Source"]).resolve().is_relative_to(mount["host_path"])
+            for one in used
+        )
+
+    def _is_own(self, labels: Mapping[str, str]) -> bool:
+        project, service = (labels.get(f"com.docker.compose.{key}") for key in ("project", "service"))
+        return project == self.module.params["name"] and service in self.services
+
+    def _space(self, folder: str) -> dict[str, Any]:
+        folder = folder or self._run("docker", "info", "--format={{.DockerRootDir}}/volumes").strip()
+        return data_folders.space(Path(folder).resolve())
+
+    def _rows(self) -> list[dict[str, Any]]:
+        named = (f"--measure={service}" for service in self.services)
+        return json.loads(self._run(host.PLAIT, "docker", "mounts", "--output=json", *named))["mounts"]
+
+    def _containers(self, *options: str) -> list[dict[str, Any]]:
+        ids = self._run("docker", "ps", "--quiet", *options).split()
+        # It fails for a container that has just ended, and still prints the others.
+        return json.loads(self.module.run_command(["docker", "inspect", *ids])[1]) if ids else []
+
+    def _compose(self, *arguments: str) -> str:
+        has_plugin = host.output_of(self.module, "docker", "compose", "version")
+        return self._run(
+            *(("docker", "compose") if has_plugin else ("docker-compose",)), "--profile=*", *arguments
+        )
+
+    def _run(self, *command: str) -> str:
+        folder = str(self.folder) if self.folder.is_dir() else "/"
+        status, output, errors = self.module.run_command(
+            list(command),
+            cwd=folder,
+            environ_update={"PWD": folder},
+            expand_user_and_vars=False,
+            errors="replace",
+        )
+        if status:
+            lines = self.secrets.masked(output + errors).splitlines()
+            raise ValueError("\n".join(lines[-_LAST_LINES:]))
+        return output
+
+
+def main() -> None:
+    texts = {key: {"required": True} for key in ("step", "path", "name")}
+    lists = {"services": {"type": "list", "elements": "str"}, "mounts": {"type": "list", "elements": "dict"}}
+    module = host.start(texts | lists)
+    # The step of a playbook that was killed may still run.
+    fcntl.flock(os.open(_LOCK, os.O_CREAT, 0o600), fcntl.LOCK_EX)
+    try:
+        module.exit_json(**Steps(module).take(module.params["step"]))
+    except (ValueError, OSError) as error:
+        module.fail_json(msg=str(error))
+
+
+if __name__ == "__main__":
+    main()
