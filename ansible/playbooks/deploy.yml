@@ -28,7 +28,7 @@
       ansible.builtin.set_fact:
         plait_plan: >-
           {{ plait_hosts | plait.cluster.deployment_plan(
-               plait_application_name, plait_placed, plait_applications.stdout | default('[]') | from_json) }}
+               plait_application_name, plait_placed, plait_applications.stdout | default('[]') | from_json, plait_move | default([])) }}
       run_once: true
 
     - &stop
@@ -61,6 +61,26 @@
       run_once: true
 
     - *stop
+
+    - name: Copy the project to the hosts that get data
+      plait.cluster.project:
+        project: *project
+        plan: "{{ plait_plan }}"
+        checked: "{{ plait_checked }}"
+        step: copy
+      when: inventory_hostname in plait_plan.moves | map(attribute='target')
+      any_errors_fatal: true
+
+    - name: Move the services with their data
+      plait.cluster.move:
+        moves: "{{ plait_plan.moves }}"
+        name: "{{ plait_plan.name }}"
+        folder: "{{ plait_project }}"
+        host: "{{ hostvars[item].plait_state.name }}"
+        path: "{{ hostvars[item].plait_project_path | default(plait_project_path) | default('/srv/' ~ plait_plan.name) }}"
+      delegate_to: "{{ item }}"
+      loop: "{{ (plait_plan.moves | map(attribute='source') | list + plait_plan.moves | map(attribute='target') | list) | unique }}"
+      run_once: true
 
     - name: Place the services
       ansible.builtin.command:

@@ -138,7 +138,7 @@ interrupt_ledger() {
     local words=("${@:2}") split=0 playbook status=0
     while [ "${words[split]}" != -- ]; do split=$((split + 1)); done
     say "the move is interrupted: ${words[*]}"
-    : >"$place/output"
+    : >"$laptop/log"
     on_laptop 'ansible-playbook -i inventory.yml plait.cluster.deploy -vvv -e @ledger.yml' >"$place/output" &
     playbook=$!
     until "${words[@]:0:split}"; do
@@ -152,15 +152,18 @@ interrupt_ledger() {
 }
 
 # shellcheck disable=SC2046
-kill_playbook() { kill -KILL $(descendants "$1") 2>/dev/null || true; }
+kill_playbook() { kill -KILL $(descendants "$1" | tail -n +2) 2>/dev/null || true; }
 
-cut_connections() { on_laptop "for socket in .ansible/cp/*; do ssh -qS \$socket -O exit any || true; done" >/dev/null; }
+cut_connections() {
+    local socket
+    for socket in "$laptop"/.ansible/cp/*; do "$laptop/ssh" -qS "$socket" -O exit any || true; done
+}
 
 is_receiving() { [ -s "$place/$1/srv/ledger/files/.plait-incoming/files/ballast" ]; }
 
 is_down() { [ "$(databases)" = 0 ]; }
 
-is_starting() { grep -q "^<$1> start db" "$place/output" && pgrep -f 'docker move --add --only db viewer' >/dev/null; }
+is_starting() { grep -q "^<$1> start db" "$laptop/log" && pgrep -f 'docker move --add --only db viewer' >/dev/null; }
 
 a_cut_transfer_goes_back() {
     interrupt_ledger 2 is_receiving h2 -- cut_connections

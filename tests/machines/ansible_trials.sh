@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # docs/how-to/ansible.md with real ansible-core, over SSH as a user with sudo. The trials follow each other.
 
+. tests/machines/ansible_move_trials.sh
 page=docs/how-to/ansible.md
 token_form='plait-1-[a-z2-7]{52}'
 
@@ -20,6 +21,7 @@ all_trials() {
     an_orphan_is_removed_on_request
     an_ended_application_is_deployed_again
     a_ci_user_deploys_through_sudo
+    move_trials
     a_third_host_joins_after_a_failure
     three_hosts_become_managers
     the_upgrade_stops_at_a_broken_host

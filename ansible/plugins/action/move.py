@@ -1,7 +1,7 @@
 """Carries out the moves of a plan, by `plugin_utils/moves.py`.
 
-An action has one connection, and a move needs two. So the task loops over the hosts, for each of which Ansible
-sets up a connection with all its settings. The loop runs in one process, and its last turn uses them all.
+An action has one connection, and a move needs two. So the task loops over the hosts, and Ansible gives each turn
+a connection with all its settings. The loop runs in one process, and its last turn uses them all.
 """
 
 import fcntl
@@ -83,7 +83,7 @@ class ActionModule(ActionBase):
             ) from None
 
     def _started(self, *command: str) -> AbstractContextManager[Any]:
-        """Ansible's own calls keep all input and output in memory, so this only borrows their command line."""
+        """Ansible's own calls keep all input and output in memory, so this borrows their command line."""
         connection, line = self._connection, f"echo {streams.READY}; exec {shlex.join(command)}"
         if connection.become:
             line = connection.become.build_become_command(line, connection._shell)

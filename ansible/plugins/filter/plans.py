@@ -11,6 +11,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
 from typing import Any
 
+from ..plugin_utils.moves import MoveError, moves_of
+
 Host = Mapping[str, Any]
 """An entry of `surveyed`. Its `state` is the result of the module `state`, or None."""
 Plan = dict[str, Any]
@@ -29,7 +31,7 @@ def _refusable(plan: Callable[..., Plan]) -> Callable[..., Plan]:
     def or_refusal(*arguments: Any) -> Plan:
         try:
             return plan(*arguments)
-        except Refusal as refusal:
+        except (Refusal, MoveError) as refusal:
             return {"refusal": str(refusal)}
 
     return or_refusal
@@ -253,11 +255,16 @@ def project_name(folder: str) -> str:
 
 @_refusable
 def deployment_plan(
-    hosts: Sequence[Host], name: str, placement: object, applications: Sequence[Mapping[str, Any]]
+    hosts: Sequence[Host],
+    name: str,
+    placement: object,
+    applications: Sequence[Mapping[str, Any]],
+    to_move: object = "",
 ) -> Plan:
     """Return the hosts in their `order`, and the `commands` that store `placement` in the cluster.
 
     `services`: those of each host afterwards. `leaving`: the stored services that would leave their data.
+    `moves`: those of the services `to_move`, which take it along.
     """
     if not name:
         raise Refusal("plait_project is not set: set it to the project's folder on this machine")
@@ -280,6 +287,8 @@ def deployment_plan(
         if names.keys() >= set(on) and {names[host] for host in on} != set(before.get(service, ()))
     }
     left = {name: {*stored[name]["data_on"]} - {*changes[name]} for name in sorted(changes.keys() & stored)}
+    moves = moves_of(to_move, wanted, stored, names, _ids(host for host in hosts if host["is_target"]))
+    left = {name: left[name] for name in left if all(name not in move["services"] for move in moves)}
     after = before | changes
     involved = {host for on in (*before.values(), *after.values()) for host in on}
     if missing := involved - set(names.values()):
@@ -307,6 +316,7 @@ def deployment_plan(
         "placed": sorted({*wanted, *(service for service, on in after.items() if on)}),
         "services": {host: sorted(key for key, on in after.items() if names[host] in on) for host in order},
         "is_new": not application,
+        "moves": moves,
         "leaving": [stored[service] | {"data_on": sorted(on)} for service, on in left.items() if on],
     }
 

@@ -8,7 +8,7 @@ from ..module_utils.env_files import is_secret
 SETTINGS = (
     *("package", "manager", "name", "address", "docker", "options", "init_arguments", "wait_s"),
     *("project", "placement", "application", "project_path", "env_file", "exclude", "seed"),
-    *("deploy_command", "force", "remove_orphans", "upgrade_last"),
+    *("deploy_command", "force", "move", "remove_orphans", "upgrade_last"),
 )
 INTERNAL = (
     *("admission", "admitted", "also", "application_name", "applications", "checked", "command", "hosts"),

@@ -232,6 +232,8 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         record["files"] = {name: new[name] for name in new if name not in changes.kept}
         save(folder, record)
         os.close(copying)
+    if params["step"] == "copy":  # A move of data comes first.
+        return result
     try:
         output = execute(module, folder, turn.commands)
     except ProgramError as error:

@@ -182,7 +182,7 @@ def _go_back(
     try:
         if may_have_started:
             if {*target.take("look", services)["starts"]} - {*before["starts"]}:
-                yield f"{names} has started on {target.name}, and stays there: fix the cause, and run this again."
+                yield f"{names} has started on {target.name}, and stays there: fix it, and run this again."
                 return
             with suppress(MoveError):  # The guard refuses the source if this was needed.
                 target.take("stop", services)

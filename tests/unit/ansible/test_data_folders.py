@@ -1,11 +1,11 @@
 """A copy's way from one folder into another, with real programs on both ends of a stream."""
 
 import os
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-
 from tests.unit.ansible.collection import data_folders, streams
 
 READY = f"echo a greeting; echo {streams.READY};"
@@ -46,11 +46,11 @@ def test_a_stream_fails_with_the_reason_of_either_end(sending: str, receiving: s
 
 
 def test_a_silent_sender_ends_a_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(streams, "_SILENCE_S", 0)
     with (
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as both,
         pytest.raises(OSError, match="no data"),
-        streams.started(["sh", "-c", f"{READY} exec cat"], None) as both,
     ):
-        monkeypatch.setattr(streams, "_SILENCE_S", 0)
         streams.pump(both, both)
 
 

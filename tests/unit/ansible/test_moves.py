@@ -6,7 +6,6 @@ from itertools import product
 from typing import Any
 
 import pytest
-
 from tests.unit.ansible.collection import moves
 
 NAMES = {"one": "h1", "two": "h2", "three": "h3"}
@@ -69,9 +68,21 @@ def test_a_wrong_move_is_refused(named: object, wanted: str, stored: Any, in_pla
 
 def mount(source: str = "rows", **facts: object) -> dict[str, Any]:
     return {
-        **{"service": "db", "path": f"/{source}", "source": source, "host_path": f"/srv/{source}"},
-        **{"kind": "data", "type": "folder", "is_remote": False, "is_in_use": False, "data_on": ["h1"]},
-        **{"files": 3, "digest": "new", "owners": "same", "used_bytes": 60, "disk": "/", "free_bytes": 100},
+        "service": "db",
+        "path": f"/{source}",
+        "source": source,
+        "host_path": f"/srv/{source}",
+        "kind": "data",
+        "type": "folder",
+        "is_remote": False,
+        "is_in_use": False,
+        "data_on": ["h1"],
+        "files": 3,
+        "digest": "new",
+        "owners": "same",
+        "used_bytes": 60,
+        "disk": "/",
+        "free_bytes": 100,
         **facts,
     }
 

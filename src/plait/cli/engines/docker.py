@@ -242,8 +242,16 @@ def move(
     session.send(Result(answer, [Table(rows, Columns(columns))]))
 
 
-@local_command("plait docker mounts", group=docker)
-def mounts(session: Session) -> None:
+@local_command("plait docker mounts", "plait docker mounts --measure db", group=docker)
+@click.option(
+    "--measure",
+    "services",
+    metavar="SERVICE",
+    multiple=True,
+    help="List only its mounts, with their files here and the hosts with their data, for which the cluster "
+    "has to answer (repeatable).",
+)
+def mounts(session: Session, services: tuple[str, ...]) -> None:
     """List the mounts of this folder's Compose project, and show which of them are data.
 
     Every writable mount is data, unless the label plait.no-data lists it. The command changes nothing, and
@@ -252,10 +260,20 @@ def mounts(session: Session) -> None:
     from plait.docker.compose.client import find_compose
     from plait.docker.compose.folder import find_folder
     from plait.docker.compose.mount_list import listed_mounts
+    from plait.docker.compose.moving import Mover
     from plait.docker.compose.placing import mode_of
-    from plait.docker.compose.reading import read_files
+    from plait.docker.compose.reading import read_files, read_project
+    from plait.docker.compose.request import Request
 
-    project = read_files(find_folder(find_compose(Path())), session)
+    folder = find_folder(find_compose(Path()))
+    if services:
+        measured = Mover(*read_project(folder, session, Request()), remark, is_dry=True).measure({*services})
+        columns = Columns(
+            ("service", "path", "source", "kind", "files", "size_bytes", "data_on"), wide=("host_path",)
+        )
+        session.send(Result({"mounts": measured}, [Table(measured, columns)]))
+        return
+    project = read_files(folder, session)
     rows = [mount._asdict() for mount in sorted(listed_mounts(project))]
     modes = {name: str(mode_of(project.config, name, has_port=True)) for name in project.config.services}
     table = Table(rows, Columns(("service", "path", "source", "kind"), wide=("host_path",)))

@@ -23,7 +23,12 @@ async def read_contents(config: Config, location: str, engine: DockerEngine) -> 
         return DataContents(read_at=time.time(), is_remote=True)
     if given.get("type") == "tmpfs":
         return DataContents(read_at=time.time())
-    path = given.get("device") or volume.mountpoint
+    return contents_at(host_path(volume))
+
+
+def host_path(volume: Volume) -> str:
+    """Return the folder or the device of a local volume; "" if Docker has yet to choose it."""
+    path = (volume.options or {}).get("device") or volume.mountpoint
     if path and not os.path.exists(path) and (daemon := dockerd.of_host()):
         path = str(daemon.path_of(path))  # Docker may have mounts of its own.
-    return contents_at(path)
+    return path

@@ -1,18 +1,20 @@
 """`plait docker move`: read the facts, plan, and take the steps."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from plait.docker.adoption import adopting, updating
 from plait.docker.adoption.facts import Selection, host_state, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import agentless, planner, reading, schedules, steps, undoing
+from plait.docker.compose import agentless, obstacles, planner, reading, schedules, steps, undoing
+from plait.docker.compose.contents import host_path
 from plait.docker.compose.departure import announcement
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.mount_list import measured_mounts
 from plait.docker.compose.override import Resolver
 from plait.docker.compose.reading import Clients
 from plait.docker.compose.request import Request
@@ -99,6 +101,18 @@ class Mover:
         plan = undoing.plan_undo(project, host, stored, networks, request, others=others if host else ())
         self._carry_out(plan)
         return self._outcome(plan, host, {})
+
+    def measure(self, services: Collection[str]) -> list[dict[str, Any]]:
+        """Return the rows of `measured_mounts`."""
+
+        def path_of(name: str) -> str:
+            volume = self.clients.docker(lambda engine: engine.volume(name))
+            return host_path(volume) if volume else ""
+
+        project, agent = self.project, self.project.agent
+        obstacles.check_names(project.config, services)
+        cluster = self._read_cluster(agent.host if agent else reading.agentless_host(project, self.clients))
+        return list(measured_mounts(project, cluster, services, path_of))
 
     def _announce_late_data(self, plan: Plan, request: Request) -> None:
         """Warn of the mounts that were empty until their services stopped."""
