@@ -77,7 +77,7 @@
         name: "{{ plait_plan.name }}"
         folder: "{{ plait_project }}"
         host: "{{ hostvars[item].plait_state.name }}"
-        path: "{{ hostvars[item].plait_project_path | default(plait_project_path) | default('/srv/' ~ plait_plan.name) }}"
+        path: "{{ hostvars[item].plait_project_path | default('/srv/' ~ plait_plan.name) }}"
       delegate_to: "{{ item }}"
       loop: "{{ (plait_plan.moves | map(attribute='source') | list + plait_plan.moves | map(attribute='target') | list) | unique }}"
       run_once: true

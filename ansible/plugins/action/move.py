@@ -1,6 +1,6 @@
 """Carries out the moves of a plan, by `plugin_utils/moves.py`.
 
-An action has one connection, and a move needs two. So the task loops over the hosts, and Ansible gives each turn
+An action has one connection, and a move needs two. So the task loops over the hosts, and each turn gets
 a connection with all its settings. The loop runs in one process, and its last turn uses them all.
 """
 
