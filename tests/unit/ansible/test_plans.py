@@ -212,6 +212,16 @@ def test_only_an_old_host_of_the_application_is_refused(states: dict) -> None:
     assert deployment({}, THREE | states)["order"] == ["a", "b"]
 
 
+def test_only_a_service_of_plait_move_takes_its_data_along() -> None:
+    def plan(named: list[str], limit: str = "") -> dict[str, Any]:
+        return plans.deployment_plan(survey(THREE, limit=limit), "shop", {"db": "c"}, [SHOP], named)
+
+    assert (plan([])["moves"], len(plan([])["leaving"])) == ([], 1)
+    assert plan(["db"])["moves"] == [{"source": "a", "target": "c", "services": ["db"]}]
+    assert plan(["db"])["leaving"] == []
+    assert "can't move db from h1 to h3 without h1" in plan(["db"], limit="c")["refusal"]
+
+
 def check(*, is_serving: bool = True, **kinds: str) -> dict[str, Any]:
     mounts = [{"service": "db", "path": f"/{name}", "kind": kind} for name, kind in kinds.items()]
     return {"mounts": mounts, "is_serving": is_serving}
