@@ -83,7 +83,7 @@ def container_row(record: ContainerRecord, containers: Containers, differs: dict
         "health": record.health or None,
         "exit_code": record.exit_code if has_exit_code else None,
         "is_failing": is_failing(record),
-        "last_end": record.last_end and _end_row(record.last_end),
+        "last_end": _end_row(record.last_end) if record.last_end else None,
         "restarts": record.restarts,
         "restart_policy": record.restart_policy or None,
         "image": record.image or None,
