@@ -7,8 +7,27 @@ import asyncio
 import contextlib
 import socket
 import sys
+from pathlib import Path
+
+from plait.lab.processes import spawn
+from plait.runtime.own_modules import environment
 
 _CHUNK_BYTES = 1 << 16
+
+
+def start(
+    listener: socket.socket, address: str, port: int, *, namespace: str, journal: Path, log: Path
+) -> None:
+    """Start a process of the lab that carries the connections of `listener` into `namespace`."""
+    spawn(
+        [sys.executable, "-m", __name__, str(listener.fileno()), address, str(port)],
+        name=f"relay-{port}",
+        journal=journal,
+        log=log,
+        namespace=namespace,
+        env={"PYTHONPATH": environment()["PYTHONPATH"]},
+        inherited=(listener.fileno(),),
+    )
 
 
 async def relay(listener: socket.socket, address: str, port: int) -> None:

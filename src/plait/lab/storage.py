@@ -7,17 +7,16 @@ connects the rest of the machine; the lab's own frontend reaches etcd directly, 
 import asyncio
 import signal
 import socket
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from plait.lab import relay
 from plait.lab.errors import LabError
 from plait.lab.journal import Journal
 from plait.lab.processes import Process, spawn
 from plait.lab.recipes import RECIPES, Member
 from plait.lab.settings import Settings
 from plait.lab.waiting import WaitedInVain, wait_until
-from plait.runtime.own_modules import environment
 from plait.runtime.tasks import closed_after
 from plait.store.api import Store, StoreError
 from plait.store.open import open_store
@@ -134,15 +133,9 @@ class Storage:
 
     def open_to_outside(self, listener: socket.socket) -> None:
         """Forward connections to `listener`, a socket outside the lab, to the server."""
-        address = self._settings.underlay_address(0)
-        spawn(
-            [sys.executable, "-m", "plait.lab.relay", str(listener.fileno()), address, str(ETCD_PORT)],
-            name="relay",
-            journal=self._journal.path,
-            log=self._log.with_name("relay.log"),
-            namespace=self._settings.fabric,
-            env={"PYTHONPATH": environment()["PYTHONPATH"]},
-            inherited=(listener.fileno(),),
+        address, log = self._settings.underlay_address(0), self._log.with_name("relay.log")
+        relay.start(
+            listener, address, ETCD_PORT, namespace=self._settings.fabric, journal=self._journal.path, log=log
         )
 
     def open(self) -> Store:

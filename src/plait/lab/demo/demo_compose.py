@@ -10,7 +10,7 @@ from pathlib import Path
 from time import monotonic
 
 from plait.docker.compose.client import find_compose
-from plait.lab import netns
+from plait.lab import netns, relay
 from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.demo.progress import showing_progress
 from plait.lab.engine import COMPOSE, Engine, require_docker, start_engines
@@ -23,20 +23,21 @@ from plait.model.checks import Invalid
 from plait.net.processes import programs
 
 _PUBLISHED_PORT = 8080
-# Each service serves a page, and fetches the next one's every second.
+_API_PORT = 8081
+# Each service serves a page, and fetches the next one's into its log every second.
 _PROJECT = f"""\
 x-service: &service {{image: lab, init: true, restart: unless-stopped}}
 services:
   web:
     <<: *service
-    command: sh -c 'httpd; while sleep 1; do wget -qO- http://api:8000/ & done'
+    command: sh -c 'httpd; while sleep 1; do wget -qO- http://api:8000/ && echo & done'
     ports: ["{_PUBLISHED_PORT}:80"]
   api:
     <<: *service
-    command: sh -c 'httpd -p 8000; while sleep 1; do wget -qO- http://db:5432/ & done'
+    command: sh -c 'httpd -p 8000; while sleep 1; do wget -qO- http://db:5432/ && echo & done'
   db:
     <<: *service
-    command: httpd -f -p 5432
+    command: httpd -f -v -p 5432
 """
 
 
@@ -85,7 +86,7 @@ def main(name: str | None = None, *, stays: bool = False) -> int:
     with showing_progress() as is_done, ExitStack() as stack:
         print("Two hosts of an encrypted cluster, each with its own Docker: ", end="", flush=True)
         lab = stack.enter_context(Lab.up(name, hosts=2, provider=True, cluster=True))
-        lab.start_agents(docker=True)
+        lab.start_agents(docker=True, remote_logs=True)
         for host in lab.hosts.values():
             Engine(host).configuration.write_text("{}")
         h1, h2 = (Server(engine, compose) for engine in start_engines(lab.hosts.values()).values())
@@ -148,13 +149,18 @@ def _close(stage: Stage, h1: Server, h2: Server) -> None:
 def _serve_web_ui(stage: Stage) -> None:
     """Serve it on a free port of loopback, until the user interrupts."""
     stage.scene("The lab stays up with its web UI")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    lab = stage.lab
-    token = stage.prepare("api", "token", "create", "demo", "--role=reader", "--all-projects").strip()
+    lab, h1 = stage.lab, stage.lab.host("h1")
+    token = stage.prepare("api", "token", "create", "demo", "--role=admin").strip()
     files = f"--unix={lab.directory}/api.sock", f"--state-dir={lab.directory}/api"
-    api = plait_command(), f"--store={lab.settings.store_url}", "api", *files
-    _start(lab, "api", *api, f"--listen=127.0.0.1:{port}", "--no-tls")
+    store = f"--store={lab.settings.agents_store_url}"
+    api = plait_command(), store, "api", f"--socket={h1.agent_socket}", *files
+    # The API runs on a host, because agents send logs only into the mesh.
+    _start(lab, "api", *api, f"--listen=127.0.0.1:{_API_PORT}", "--no-tls", namespace=h1.namespace)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port, log = listener.getsockname()[1], lab.directory / "api.log"
+        relay.start(
+            listener, "127.0.0.1", _API_PORT, namespace=h1.namespace, journal=lab.journal.path, log=log
+        )
     stage.claims("it answers", [soon("it has a page", lambda: bool(_get("127.0.0.1", port)))])
     with suppress(KeyboardInterrupt):
         print(f"  Open http://127.0.0.1:{port}/ and paste the token {token}")
@@ -162,7 +168,7 @@ def _serve_web_ui(stage: Stage) -> None:
         signal.pause()
 
 
-def _start(lab: Lab, name: str, *command: str, namespace: str | None = None) -> None:
+def _start(lab: Lab, name: str, *command: str, namespace: str) -> None:
     """Start a program that ends with the lab."""
     spawn(
         command, name=name, journal=lab.journal.path, log=lab.directory / f"{name}.log", namespace=namespace
