@@ -32,9 +32,10 @@ def browser():
 class Tab:
     """One tab for all tests of a file: a new one costs more than most tests."""
 
-    def __init__(self, browser):
+    def __init__(self, browser, **options):
         self.faults = []
-        self.page = page = browser.new_page(viewport={"width": 1440, "height": 900}, ignore_https_errors=True)
+        size = {"width": 1440, "height": 900}
+        self.page = page = browser.new_page(viewport=size, ignore_https_errors=True, **options)
         page.set_default_timeout(PATIENCE_MS)
         page.on("pageerror", lambda error: self.faults.append(error.stack))
         page.on("console", lambda line: "Content Security" in line.text and self.faults.append(line.text))

@@ -17,18 +17,27 @@ MARKUP = "<img src=x onerror=alert(1)> =1+1 &amp;"
 class Site:
     """A store and its server."""
 
-    def __init__(self, url, folder):
-        self._place = url, folder
+    def __init__(self, url, folder, *, has_tls=False):
+        self._place = (url, folder) if has_tls else (url, folder, "--no-tls")
         self._frontend = Frontend(lambda: open_store(url))
         self._serving = ExitStack()
         self.token = self.new_token("operator")
         self.start_server()
 
     def start_server(self, *options):
-        self.server = self._serving.enter_context(api_server(*self._place, "--no-tls", *options))
+        self.server = self._serving.enter_context(api_server(*self._place, *options))
 
     def stop_server(self):
         self._serving.close()
+
+    @contextmanager
+    def without_server(self):
+        """Stop the server, and start it again at the same port after the block."""
+        self.stop_server()
+        try:
+            yield
+        finally:
+            self.start_server(f"--listen={self.server.url.partition('//')[2]}")
 
     def close(self):
         self.stop_server()
@@ -67,6 +76,16 @@ def set_hidden(page, is_hidden):
 
 def overflows(page, selector):
     return page.locator(selector).evaluate("box => box.scrollWidth > box.clientWidth")
+
+
+@contextmanager
+def on_a_phone(page):
+    size = page.viewport_size
+    page.set_viewport_size({"width": 360, "height": 740})
+    try:
+        yield
+    finally:
+        page.set_viewport_size(size)
 
 
 _CONFUSIONS = """() => {

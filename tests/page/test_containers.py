@@ -9,7 +9,7 @@ from tests.page.sites import MARKUP, Site, overflows
 from tests.support.listed_containers import CONTROLS, container, silent, stored, with_agent
 
 from plait.api.access import tokens
-from plait.model.engines.container_records import PortRange
+from plait.model.engines.container_records import End, PortRange
 
 NOW = int(time.time())
 APP = {"project": "shop", "image": "shop-app:1", "started_at": NOW - 3 * 86400}
@@ -52,6 +52,27 @@ def test_an_admin_sees_all_containers_and_their_names_stay_text(site, tab, visit
 
     page.locator("#search").fill("h1 exited")
     expect(page.locator("[data-head=Name]")).to_have_text(["wiki-db-1"])
+
+
+def test_the_table_stays_while_the_api_is_stopped(site, visit):
+    page = visit(site.server, token=site.token, view="containers")
+    expect(rows := page.locator("tbody tr")).to_have_count(4)
+    with site.without_server():
+        expect(page.locator("main [role=alert]")).to_contain_text("does not answer")
+        assert rows.count() == 4
+    expect(page.locator("main [role=alert]")).to_have_count(0)
+
+
+def test_a_failing_container_comes_first_with_its_last_end_although_it_runs(site, visit):
+    crowd = [container(f"crowd-web-{number}", project="a") for number in range(36)]
+    crowd += [container(f"zoo-web-{number}", project="zoo") for number in range(36)]
+    crowd.append(container("zoo-worker-1", project="zoo", is_failing=True, last_end=End(NOW - 3600, 9)))
+    site.call(lambda store: store.commit([], stored(*crowd)))
+    first = visit(site.server, token=site.token, view="containers").locator("tbody tr").first
+    expect(first.locator("[data-head=Name]")).to_have_text("zoo-worker-1")
+    expect(first.locator("[data-head=State]")).to_have_text("running (failing)")
+    expect(first.get_by_label("error")).to_be_visible()
+    expect(first.locator("[data-head='Last end']")).to_contain_text("exit code 9")
 
 
 def test_a_projects_token_sees_its_containers_and_their_changes(site, visit):

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
-from tests.page.sites import MARKUP, Site, overflows, set_hidden
+from tests.page.sites import MARKUP, Site, on_a_phone, overflows, set_hidden
 from tests.support import scenery
 from tests.support.daemons.etcd import EtcdServer
 
@@ -352,6 +352,7 @@ def test_signing_in_leaves_the_token_nowhere_that_scripts_read(show, site):
     expect(page.locator("#token")).to_be_focused()
     page.reload()
     for token, shown in {
+        "   ": "copy it again",
         "wrong": "is unknown",
         "tö ken": "copy it again",
         f" {site.token} ": "All is well",
@@ -393,6 +394,32 @@ def test_no_view_is_wider_than_a_phone(show):
     page.set_viewport_size(size)
 
 
+def test_rules_break_no_word_on_a_phone(show):
+    page = show(view="rules", q="analytics")
+    lines = """cell => {
+        const range = new Range();
+        range.selectNodeContents(cell);
+        return range.getClientRects().length;
+    }"""
+    with on_a_phone(page):
+        assert page.get_by_text("everything", exact=True).first.evaluate(lines) == 1
+        assert not overflows(page, ".policy >> nth=0")
+
+
+def test_an_earlier_verdict_does_not_count_while_a_new_one_fails(show):
+    verdict(page := show(view="events")).to_have_text("All is well")
+    with page.route("**/problems", lambda route: route.fulfill(status=503)):
+        verdict(page).to_have_text("No verdict")
+        expect(page.locator("aside h2")).to_have_text("New problems are not visible")
+    page.reload()
+
+
+def test_events_warn_that_no_history_is_kept(show):
+    history = show(view="events").locator(".history")
+    expect(history).to_contain_text("no agent has kept a history yet")
+    expect(history).not_to_contain_text("none is recorded")
+
+
 @pytest.mark.slow
 def test_a_hidden_tab_closes_its_stream_and_catches_up_later(show, site):
     page = show(view="events")
@@ -417,17 +444,15 @@ def test_an_empty_page_fills_and_outlasts_its_store_and_its_server(visit, tmp_pa
         site.shop(lambda shop: shop.networks.create("first"))
         networks.to_have_text(["first"])
 
-        site.stop_server()
-        verdict(page).to_have_text("Not connected")
-        site.shop(lambda shop: shop.networks.create("second"))
-        site.start_server(site.server.url.replace("http://", "--listen="))
+        with site.without_server():
+            verdict(page).to_have_text("Not connected")
+            site.shop(lambda shop: shop.networks.create("second"))
         verdict(page).to_have_text("No hosts yet")
 
         # The next server lacks the event, and sends `reset`.
         set_hidden(page, True)
-        site.stop_server()
-        site.shop(lambda shop: shop.networks.create("third"))
-        site.start_server(site.server.url.replace("http://", "--listen="))
+        with site.without_server():
+            site.shop(lambda shop: shop.networks.create("third"))
         set_hidden(page, False)
         networks.to_have_count(3)
 

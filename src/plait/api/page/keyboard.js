@@ -15,7 +15,7 @@ export function onKey(event, tabs) {
     const { select, edge, view } = currentAddress();
     const isSelected = select || (edge && view === "traffic");
     const clearsSelection = isSelected && !target.matches("[type=search]");
-    go(clearsSelection ? { [select ? "select" : "edge"]: null } : { ...NO_FILTER, state: null });
+    go(clearsSelection ? { [select ? "select" : "edge"]: null } : { ...NO_FILTER, state: null, filter: null });
   } else if (key === "ArrowDown" && target.id === "search") move(target, DIRECTIONS[key]);
   else if (isTyping) return;
   else if (key === "/") document.getElementById("search").select();

@@ -41,7 +41,7 @@ const TABS = [
   { name: "traffic", label: "Traffic", Screen: TrafficScreen },
   { name: "containers", label: "Containers", View: Containers },
 ];
-const LOGS = { name: "logs", Screen: LogScreen };
+const LOGS = { name: "logs", Screen: LogScreen, search: "filter" };
 
 function Page() {
   const session = useSession();

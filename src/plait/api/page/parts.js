@@ -10,7 +10,8 @@ export const html = htm.bind(h);
 
 export const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 export const clock = (time) => new Date(time).toLocaleTimeString("en-GB");
-export const dated = (time) => new Date(time).toLocaleString("sv");
+const DATE = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium" });
+export const dated = (time) => DATE.format(new Date(time));
 export function duration(ms) {
   const [seconds, minutes] = [Math.floor(ms / 1000), Math.floor(ms / 60_000)];
   if (minutes < 1) return `${seconds} s`;
@@ -23,6 +24,10 @@ export const selection = (row) => ({ select: keyOf(row) });
 
 /** Return the change of the address that asks "why?". */
 export const question = (asked) => ({ view: "why", from: null, to: null, port: null, protocol: null, ...asked });
+
+/** Return the address that shows the log of a name, as `plait logs` takes it. */
+export const logsOf = (name, project) =>
+  href({ view: "logs", logs: name, in: project || "default", tail: null, since: null, filter: null, select: null });
 
 /** A state as a shape, so that no meaning depends on colour alone. */
 export const Mark = ({ state }) => html`<i class="mark ${state}" role="img" aria-label=${state}></i>`;
@@ -52,8 +57,15 @@ export function useLimit(items, first) {
 
 /** A message of Plait, with the 'plait …' and 'docker …' commands in it set as code, which one click selects. */
 export function Message({ text }) {
-  return text.split(/'((?:plait|docker) [^']+)'/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+  return text.split(/'((?:plait|docker) [^']+)'/).map((part, index) => (index % 2 ? command(part) : part));
 }
+
+function command(text) {
+  const [, name, project] = text.match(/^plait logs (?!NAME)(\w\S*)(?: --project (\S+))?$/) ?? [];
+  return name ? html`<a href=${logsOf(name, project)} title="Show the logs"><code>${text}</code></a>` : html`<code>${text}</code>`;
+}
+
+export const Note = ({ text }) => text && html`<p class="quiet note"><${Message} text=${text} /></p>`;
 
 export const Failure = ({ error }) =>
   error && html`<p class="failure" role="alert"><${Message} text=${error.message} /></p>`;
@@ -71,12 +83,12 @@ export function Table({ heads, children }) {
 }
 
 /** A table with a title. `cells` returns the cells of an item's row, which a phone shows below each other. */
-export function Card({ title, about, heads, items, cells, error, look = "application" }) {
+export function Card({ title, about, heads, items, cells, error, warning, look = "application" }) {
   const [shown, more] = useLimit(items, 30);
   const row = (item) => html`<tr>${cells(item).map((cell, at) => html`<td data-head=${heads[at]}>${cell || null}</td>`)}</tr>`;
   return html`<section class="card stacks ${look}" aria-label=${title}>
     <div class="card-head"><h2>${title}</h2><small>${about}</small></div>
-    <${Failure} error=${error} />
+    <${Failure} error=${error} /><${Note} text=${warning} />
     ${shown.length > 0 && html`<${Table} heads=${heads}>${shown.map(row)}<//>`}
     ${more}
   </section>`;

@@ -3,7 +3,8 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 
 const REFRESH_PAUSE_MS = 1000;
-const RETRY_MS = 4000;
+export const RETRY_MS = 4000;
+const SILENCE_MS = 40_000; // Each stream has a keepalive every 15 s.
 const TRANSIENT = [0, 429, 502, 503, 504];
 
 /** A refusal by the server (RFC 9457), or with status 0 the lack of an answer. */
@@ -16,6 +17,9 @@ class Problem extends Error {
 
 export const noAnswer = () => new Problem(0, { detail: "the server does not answer" });
 
+/** Whether the same request may succeed later. */
+export const isTransient = (error) => TRANSIENT.includes(error?.status);
+
 export function projectPath(project, resource, query = {}) {
   const fields = Object.entries(query).filter(([, value]) => value);
   return `projects/${encodeURIComponent(project)}/${resource}?${new URLSearchParams(fields)}`;
@@ -27,30 +31,41 @@ export async function request(path, options) {
   return response;
 }
 
-export const read = async (path, signal) => (await request(path, { signal })).json();
-
 async function readWithWarnings(path, signal) {
-  const response = await request(path, { signal });
+  const response = await request(path, { signal: AbortSignal.any([signal ?? [], AbortSignal.timeout(SILENCE_MS)].flat()) });
+  const value = await response.json().catch(() => Promise.reject(noAnswer()));
   // A browser joins repeated headers with commas, so they stay one text.
-  return { value: await response.json(), warning: response.headers.get("Plait-Warning") };
+  return { value, warning: response.headers.get("Plait-Warning") };
 }
 
-/** Yield server-sent events as [name, data]. EventSource would hide the reason of a refusal. */
-export async function* stream(path, signal) {
-  const response = await request(path, { signal, headers: { Accept: "text/event-stream" } });
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
-  for (;;) {
-    const { done, value } = await reader.read().catch(() => ({ done: true }));
-    if (done) throw noAnswer();
-    const frames = (rest + value).split("\n\n");
-    rest = frames.pop();
-    for (const lines of frames.map((frame) => frame.split("\n"))) {
-      const field = (name) => lines.find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
-      const data = JSON.parse(field("data") ?? "null");
-      if (field("event") === "problem") throw new Problem(data.status, data);
-      if (data) yield [field("event"), data];
+export const read = async (path, signal) => (await readWithWarnings(path, signal)).value;
+
+/** Yield server-sent events as [name, data], until the server is silent. EventSource would hide the reason of a refusal. */
+export async function* stream(path, stopped) {
+  const connection = new AbortController();
+  const signal = AbortSignal.any([stopped, connection.signal]);
+  function watched(answer) {
+    const watchdog = setTimeout(() => connection.abort(), SILENCE_MS);
+    return answer.finally(() => clearTimeout(watchdog));
+  }
+  try {
+    const response = await watched(request(path, { signal, headers: { Accept: "text/event-stream" } }));
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = "";
+    for (;;) {
+      const { done, value } = await watched(reader.read()).catch(() => ({ done: true }));
+      if (done) throw noAnswer();
+      const frames = (rest + value).split("\n\n");
+      rest = frames.pop();
+      for (const lines of frames.map((frame) => frame.split("\n"))) {
+        const field = (name) => lines.find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
+        const data = JSON.parse(field("data") ?? "null");
+        if (field("event") === "problem") throw new Problem(data.status, data);
+        if (data) yield [field("event"), data];
+      }
     }
+  } finally {
+    connection.abort();
   }
 }
 
@@ -74,7 +89,10 @@ export function useWhileVisible(work, dependencies) {
   }, dependencies);
 }
 
-/** Return `{value, warning, error}` of a resource, which is read again when `version` changes, at most once a second. */
+/**
+ * Return `{value, warning, error}` of a resource, which is read again when `version` changes, at most once a second.
+ * During an outage the last value stays beside the error.
+ */
 export function useResource(path, version) {
   const [answer, setAnswer] = useState({});
   const outdate = useRef();
@@ -85,9 +103,9 @@ export function useResource(path, version) {
         const outdated = new Promise((resolve) => (outdate.current = resolve));
         const result = await readWithWarnings(path, signal).catch((error) => ({ error }));
         if (signal.aborted) return;
-        setAnswer({ path, ...result });
-        const isTransient = TRANSIENT.includes(result.error?.status);
-        await Promise.all([isTransient ? sleep(RETRY_MS) : outdated, sleep(REFRESH_PAUSE_MS)]);
+        const isOutage = isTransient(result.error);
+        setAnswer((before) => ({ ...(isOutage && before.path === path && before), path, ...result }));
+        await Promise.all([isOutage ? sleep(RETRY_MS) : outdated, sleep(REFRESH_PAUSE_MS)]);
       }
     },
     [path],

@@ -4,7 +4,7 @@ import { useResource, useTicks } from "./api.js";
 
 const INTERVAL_MS = 10_000;
 
-/** Return `{incidents, maintenance, error}`. The lists are missing until they are read. */
+/** Return `{incidents, maintenance, error, warning}`. The lists are missing until they are read. */
 export function useHistory(user) {
   const ticks = useTicks(INTERVAL_MS);
   const [incidents, maintenance] = ["history", "maintenance"].map((name) =>
@@ -14,6 +14,7 @@ export function useHistory(user) {
     incidents: incidents.value?.items,
     maintenance: maintenance.value?.items,
     error: incidents.error ?? maintenance.error,
+    warning: incidents.warning ?? maintenance.warning,
   };
 }
 

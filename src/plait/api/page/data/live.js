@@ -4,7 +4,6 @@ import { useState } from "../vendor/hooks.js";
 import { noAnswer, read, sleep, stream, useWhileVisible } from "./api.js";
 import { keyOf } from "./cluster.js";
 
-const SILENCE_MS = 40_000; // The server sends a keepalive every 15 s.
 const FIRST_RETRY_MS = 250;
 const LAST_RETRY_MS = 4000;
 const KEPT_EVENTS = 500;
@@ -44,24 +43,13 @@ class Follower {
     }
   }
 
-  async #follow(stopped) {
-    const connection = new AbortController();
-    const signal = AbortSignal.any([stopped, connection.signal]);
-    const watch = () => setTimeout(() => connection.abort(), SILENCE_MS);
-    let watchdog = watch();
-    try {
-      if (this.#revision === null) await this.#load(signal);
-      for await (const [name, data] of stream(`events?after=${this.#revision}`, signal)) {
-        clearTimeout(watchdog);
-        watchdog = watch();
-        this.#retryMs = FIRST_RETRY_MS;
-        if (name === "reset") await this.#load(signal);
-        else if (name === "changes" && data.revision > this.#revision) this.#apply(data);
-        else if (name === "store") this.#report("The store is unavailable", data.reason && new Error(data.reason));
-      }
-    } finally {
-      clearTimeout(watchdog);
-      connection.abort();
+  async #follow(signal) {
+    if (this.#revision === null) await this.#load(signal);
+    for await (const [name, data] of stream(`events?after=${this.#revision}`, signal)) {
+      this.#retryMs = FIRST_RETRY_MS;
+      if (name === "reset") await this.#load(signal);
+      else if (name === "changes" && data.revision > this.#revision) this.#apply(data);
+      else if (name === "store") this.#report("The store is unavailable", data.reason && new Error(data.reason));
     }
   }
 

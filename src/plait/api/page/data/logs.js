@@ -1,13 +1,14 @@
 // The last lines of containers' logs, from the server's events.
 
-import { useState } from "../vendor/hooks.js";
-import { stream, useWhileVisible } from "./api.js";
+import { useMemo, useState } from "../vendor/hooks.js";
+import { RETRY_MS, isTransient, sleep, stream, useWhileVisible } from "./api.js";
 
-const KEPT_LINES = 2000;
-const KEPT_CHARACTERS = 1_000_000;
+export const MOST_LINES = 20_000;
+const KEPT_CHARACTERS = 10_000_000;
 const LONGEST_LINE = 10_000;
 const DRAW_MS = 200;
 const STAMP = /^(\d{4}-[\d-]{5}T[\d:.]{18}\S{1,6}) /;
+const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d)(:\d\d)?[\d:.]*)?$/;
 const INVISIBLE = /(?!\t)[\p{C}\p{Zl}\p{Zp}]/gu;
 
 /** Return text with invisible characters written out, like those of `plait logs`: U+202E would reverse a line. */
@@ -19,11 +20,31 @@ function asText(text) {
   });
 }
 
-/** The latest lines in the order of their times, within a bounded size. A long line keeps its beginning. */
+/** Return a date with the browser's zone, in which all times are shown. The server would assume its own. */
+function withZone(text) {
+  const [, day, hour = "00", minute = ":00"] = text.match(LOCAL_TIME) ?? [];
+  const offset = new Date(`${day}T${hour}${minute}`).toTimeString().match(/([+-]\d\d)(\d\d)/);
+  return day && offset ? `${text}${offset[1]}:${offset[2]}` : text;
+}
+
+/** The last `limit` lines in the order of their times, within a bounded size. A long line keeps its beginning. */
 class Lines {
+  #limit;
   #kept = [];
   #count = 0;
+  #messages = new Map();
   #unfinished = new Map();
+  #latest = new Map();
+  #known = new Map();
+
+  constructor(limit) {
+    this.#limit = limit;
+  }
+
+  /** Prepare for a new request, which repeats lines. */
+  resume() {
+    [this.#known, this.#unfinished] = [new Map(this.#latest), new Map()];
+  }
 
   add({ container, host, stream, text }) {
     const source = asText(`${container}@${host}`);
@@ -32,56 +53,74 @@ class Lines {
       const begun = this.#unfinished.get(source + stream);
       if (line.endsWith("\n")) this.#unfinished.delete(source + stream);
       else this.#unfinished.set(source + stream, time || begun);
-      // Docker gives each part of a long line the same time.
+      if ((time || begun) <= this.#known.get(source + stream)) continue;
+      // Docker's `tail` counts each part of a long line, and each part has the line's time.
+      const parts = time || begun ? line.split(time || begun).length - 1 : 1;
+      this.#messages.set(source, (this.#messages.get(source) ?? 0) + parts);
       if (begun && (!time || time === begun)) continue;
+      this.#latest.set(source + stream, time);
       const whole = line.slice(stamp.length).replace(/\r?\n$/, "");
       const shown = asText(whole.slice(0, LONGEST_LINE)) + (whole.length > LONGEST_LINE ? " …" : "");
       this.#kept.push({ key: this.#count++, source, stream, time, text: shown });
     }
-    if (this.#kept.length > 2 * KEPT_LINES) this.#trim();
+    if (this.#kept.length > 2 * this.#limit) this.#trim();
   }
 
   get state() {
     this.#trim();
-    return { lines: [...this.#kept], isCut: this.#kept.length < this.#count };
+    const isCut = this.#kept.length < this.#count || Math.max(...this.#messages.values()) > this.#limit;
+    return { lines: [...this.#kept], isCut };
   }
 
   #trim() {
     this.#kept.sort((one, other) => (one.time > other.time) - (one.time < other.time));
     let room = KEPT_CHARACTERS;
     const lastDropped = this.#kept.findLastIndex((line) => (room -= line.text.length) < 0);
-    this.#kept = this.#kept.slice(lastDropped + 1).slice(-KEPT_LINES);
+    this.#kept = this.#kept.slice(Math.max(lastDropped + 1, this.#kept.length - this.#limit));
   }
 }
 
-/** Follow logs. Return their `lines`, the `failures` of single logs, and the `error` of the whole request. */
-export function useLogs(query) {
-  const fields = Object.entries({ ...query, follow: "true", timestamps: "true" }).filter(([, value]) => value);
-  const path = query.name && `logs?${new URLSearchParams(fields)}`;
+/**
+ * Follow logs through restarts and outages, and begin anew when `version` changes. Return the last `limit` `lines`,
+ * whether earlier ones exist (`isCut`), the `failures` of single logs, and the `error` of the whole request.
+ */
+export function useLogs({ name, project, limit, since = "" }, version) {
+  const lines = useMemo(() => new Lines(limit), [name, project, limit, since, version]);
   const [state, setState] = useState({});
+
+  async function follow(signal) {
+    // A duration counts from each request, and would leave a gap after an outage.
+    const start = since && (lines.state.lines[0]?.time || withZone(since));
+    const query = { name, project, tail: limit + 1, since: start, follow: true, restarts: true, timestamps: true };
+    const path = `logs?${new URLSearchParams(Object.entries(query).filter(([, value]) => value))}`;
+    const [found, failures] = [{}, new Set()];
+    let timer = null;
+    function draw() {
+      clearTimeout(timer);
+      timer = null;
+      if (!signal.aborted) setState({ of: lines, ...found, failures: [...failures].slice(-20), ...lines.state });
+    }
+    lines.resume();
+    try {
+      for await (const [type, data] of stream(path, signal)) {
+        if (type === "start") [found.notes, lines.isSingle] = [data.notes, data.is_single];
+        if (type === "text") lines.add(data);
+        if (type === "failure") failures.add(data.detail);
+        if (type === "recovery") failures.delete(data.detail);
+        timer ??= setTimeout(draw, DRAW_MS);
+      }
+    } catch (error) {
+      found.error = error;
+    }
+    draw();
+    return found.error;
+  }
+
   useWhileVisible(
     async (signal) => {
-      const [lines, found] = [new Lines(), { path, failures: [] }];
-      let timer = null;
-      function draw() {
-        timer = null;
-        if (!signal.aborted) setState({ ...found, ...lines.state });
-      }
-      try {
-        for await (const [name, data] of path ? stream(path, signal) : []) {
-          if (name === "end") break;
-          if (name === "start") found.isSingle = data.is_single;
-          if (name === "text") lines.add(data);
-          if (name === "failure") found.failures = [...new Set([...found.failures, data.detail])].slice(-20);
-          timer ??= setTimeout(draw, DRAW_MS);
-        }
-      } catch (error) {
-        found.error = error;
-      }
-      found.hasEnded = true;
-      draw();
+      while (name && !signal.aborted && isTransient(await follow(signal))) await sleep(RETRY_MS);
     },
-    [path],
+    [lines],
   );
-  return state.path === path ? state : {};
+  return state.of === lines ? { ...state, isSingle: lines.isSingle } : {};
 }

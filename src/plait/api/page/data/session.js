@@ -10,8 +10,8 @@ export function useSession() {
   async function signIn(token) {
     setState({ isPending: true });
     try {
-      if (/[^!-~]/.test(token)) throw new Error("a token has no spaces or special letters: copy it again");
-      if (token) await request("session", { method: "POST", headers: { Authorization: `Bearer ${token}` } });
+      if (token && !/^\s*[!-~]+\s*$/.test(token)) throw new Error("a token has no spaces or special letters: copy it again");
+      if (token) await request("session", { method: "POST", headers: { Authorization: `Bearer ${token.trim()}` } });
       setState({ user: await read("session") });
     } catch (error) {
       setState(token || error.status !== 401 ? { error } : {});

@@ -9,7 +9,6 @@ import { Traffic } from "./tally.js";
 const UNSEEN_MS = 15 * 60_000;
 const DRAW_MS = 1000;
 const RETRY_MS = 4000;
-const SILENCE_MS = 40_000;
 
 // A browser has only six connections for all tabs of a server, so unseen tabs stop for one that begins.
 const tabs = new BroadcastChannel("traffic");
@@ -128,21 +127,8 @@ class Watcher {
     }
   }
 
-  async #follow(stopped) {
-    const connection = new AbortController();
-    const watch = () => setTimeout(() => connection.abort(), SILENCE_MS);
-    let watchdog = watch();
-    try {
-      const path = projectPath(this.project, "traffic", { follow: true });
-      for await (const [, row] of stream(path, AbortSignal.any([stopped, connection.signal]))) {
-        clearTimeout(watchdog);
-        watchdog = watch();
-        this.#take(row);
-      }
-    } finally {
-      clearTimeout(watchdog);
-      connection.abort();
-    }
+  async #follow(signal) {
+    for await (const [, row] of stream(projectPath(this.project, "traffic", { follow: true }), signal)) this.#take(row);
   }
 
   #take(row) {

@@ -1,7 +1,7 @@
 // The facts that the panel lists for each kind of object.
 
 import { bySeverity, entranceOf } from "../data/cluster.js";
-import { Link, Links, Message, State, html, joined, useLimit } from "../parts.js";
+import { Link, Links, Note, State, html, joined, useLimit } from "../parts.js";
 import { inOrder, trafficOf } from "../views/rules.js";
 
 /** A fact is a text, markup, or a list of these or of rows. Empty facts are left out. */
@@ -35,7 +35,7 @@ export function factsOf(cluster, row) {
 }
 
 const mono = (text) => text && html`<span class="mono">${text}</span>`;
-const message = (text) => text && html`<p class="quiet"><${Message} text=${text} /></p>`;
+const message = (text) => text && html`<${Note} text=${text} />`;
 const published = (each) => `${entranceOf(each)} on ${each.network} → ${each.target_port}`;
 const rate = (direction, kbitS) => kbitS && `${direction} ${kbitS / 1000} Mbit/s`;
 

@@ -4,7 +4,7 @@ import { href } from "../data/address.js";
 import { shownName } from "../data/cluster.js";
 import { startOf, titleOf } from "../data/history.js";
 import { columnsOf, placer } from "../data/layout.js";
-import { Links, Mark, Message, dated, html, joined, question, selection, useLimit } from "../parts.js";
+import { Links, Mark, Note, dated, html, joined, question, selection, useLimit } from "../parts.js";
 import { Facts, factsOf } from "./facts.js";
 import { Foreign } from "./foreign.js";
 import { Traffic } from "./traffic.js";
@@ -22,7 +22,7 @@ const KEYS = [
 
 export function Panel({ address, cluster, history, live, problems, verdict }) {
   if (!address.select) {
-    const isUnknown = live.outage || !verdict.value;
+    const isUnknown = live.outage || verdict.error || !verdict.value;
     return html`<${Attention} ...${{ problems, history, isUnknown }} accepted=${cluster.accepted} />`;
   }
   const row = cluster.selectable(address.select);
@@ -83,7 +83,7 @@ function Attention({ problems, accepted, history, isUnknown }) {
             <${Mark} state=${state} />${subject ? html`<a href=${href(selection(subject))}>${title}</a>` : title}
           </h3>
           ${startOf(history, own) && html`<small>since ${dated(startOf(history, own))}</small>`}
-          ${reasons.map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
+          ${reasons.map((text) => html`<${Note} text=${text} />`)}
           <${Links} rows=${rows} limit=${6} />
         </li>`,
       )}

@@ -4,7 +4,7 @@ import { useState } from "../vendor/hooks.js";
 import { href } from "../data/address.js";
 import { questionOf } from "../data/question.js";
 import { isDropped, nameOf, serviceOf } from "../data/tally.js";
-import { Mark, Message, State, clock, counted, html, joined, question, useLimit } from "../parts.js";
+import { Mark, Note, State, clock, counted, html, joined, question, useLimit } from "../parts.js";
 import { OF_CONTAINER, OWN, ruleKey, trafficOf } from "../views/rules.js";
 
 export function Verdicts({ edges, cluster, session, watcher: { project } }) {
@@ -58,7 +58,7 @@ function Remedy({ remedy: { commands, yaml, note }, project, user }) {
   return html`
     ${commands.length > 0 && html`<${Snippet} title="To allow it, run" label="command" text=${commands.join("\n")} />`}
     ${yaml && html`<${Snippet} title="Or add to your manifest" label="YAML" text=${yaml} />`}
-    ${note && html`<p class="quiet note"><${Message} text=${note} /></p>`}
+    <${Note} text=${note} />
     ${commands.length > 0 && user.role === "reader" && html`<p class="quiet note">${role}</p>`}`;
 }
 

@@ -2,23 +2,23 @@
 
 import { projectPath, useResource } from "../data/api.js";
 import { compare, containerRef } from "../data/cluster.js";
-import { Failure, Link, Mark, Message, html, useLimit } from "../parts.js";
+import { Failure, Link, Mark, Note, html, useLimit } from "../parts.js";
 import { trafficOf } from "../views/rules.js";
 
 const LAST_PORT = 65535;
 
 export function Who({ cluster, port }) {
   const ref = encodeURIComponent(containerRef(port) ?? port.id);
-  const { value, error } = useResource(projectPath(port.project, `ports/${ref}/who`), cluster);
+  const { value, error, warning } = useResource(projectPath(port.project, `ports/${ref}/who`), cluster);
   const grants = value ? grantsOf(value) : [];
-  const notes = value ? [value.reason ?? (!grants.length && "Nobody."), ...value.notes] : [!error && "Asking …"];
+  const notes = value ? [value.reason ?? (!grants.length && "Nobody."), ...value.notes, warning] : [!error && "Asking …"];
   return html`<section aria-label="Who may reach it">
     <h3>Who may reach it</h3>
     <${Failure} error=${error} />
     <ul class="entries">
       ${grants.map((grant) => html`<${Grant} cluster=${cluster} project=${port.project} ...${grant} />`)}
     </ul>
-    ${notes.filter(Boolean).map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
+    ${notes.filter(Boolean).map((text) => html`<${Note} text=${text} />`)}
   </section>`;
 }
 

@@ -1,8 +1,8 @@
 // What users have made, by the names that they gave it: sites, Compose projects with their containers, and devices.
 
 import { projectPath, useResource, useTicks } from "../data/api.js";
-import { compare, unitsOf } from "../data/cluster.js";
-import { Card, Empty, Failure, Link, Links, Mark, NoMatch, counted, dated, html, joined, useLimit } from "../parts.js";
+import { bySeverity, compare, unitsOf } from "../data/cluster.js";
+import { Card, Empty, Failure, Link, Links, Mark, NoMatch, Note, counted, dated, html, joined, logsOf, useLimit } from "../parts.js";
 
 const INTERVAL_MS = 5000;
 const MARKS = { ok: "up", connected: "up", idle: "silent", expired: "deny", down: "down", unknown: "unknown" };
@@ -23,6 +23,7 @@ const failingOf = (cluster) =>
 /** Return a row for each service of the listing, which also has the stopped ones of adopted projects. */
 const servicesOf = (listed) =>
   listed.flatMap(({ name, project, services }) => services.map(({ service }) => ({ project, workload: `${name}/${service}` })));
+const failingFirst = (rows, isFailing) => rows.toSorted((one, other) => isFailing(other) - isFailing(one));
 const distinct = (values) => [...new Set(values)].sort(compare);
 
 export const hasApplications = (cluster) =>
@@ -32,10 +33,12 @@ export const hasApplications = (cluster) =>
 export function Applications({ cluster, folded, matches }) {
   const isFound = (port) => [port, ...cluster.sitesOf(port)].some(matches);
   const path = projectPath(cluster.project ?? "default", "applications", { all_projects: !cluster.project });
-  const { value, error } = useResource(path, useTicks(INTERVAL_MS));
+  const { value, error, warning } = useResource(path, useTicks(INTERVAL_MS));
   const listed = value?.items ?? [];
   const named = [...placementsOf(cluster), ...failingOf(cluster), ...servicesOf(listed)];
-  const members = [...unitsOf(containersOf(cluster).filter(isFound)), ...named.filter(matches)];
+  const failing = new Set(failingOf(cluster).map((row) => joined(row.project, row.workload)));
+  const isFailing = (row) => row.state === "error" || failing.has(joined(row.project, row.workload));
+  const members = failingFirst([...unitsOf(containersOf(cluster).filter(isFound)), ...named.filter(matches)], isFailing);
   const cards = (Card, rows, titleOf) =>
     [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
       ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} listed=${listed} />`,
@@ -52,7 +55,7 @@ export function Applications({ cluster, folded, matches }) {
     if (!value) return html`<${Failure} error=${error} />`;
     return html`<${Empty} title="No containers, sites or devices yet"><p>The map has all other endpoints.</p><//>`;
   }
-  return shown.length ? [shown, more] : html`<${NoMatch} />`;
+  return shown.length ? [html`<${Note} text=${warning} />`, shown, more] : html`<${NoMatch} />`;
 }
 
 const composeOf = (port) => port.workload?.match(/^(.*)\//)?.[1];
@@ -67,13 +70,14 @@ function placementCells({ placement, modes }, service, running) {
   return [hosts.join(", ") || "no host", running.join(", ") || idle];
 }
 
-/** Return a service's name, with a mark for each of its problems. */
+/** Return a service's name as a link to its logs, with a mark for each of its problems. */
 function serviceCell(cluster, row, service) {
   const isOwn = (problem) =>
     serviceOf(problem) === service && problem.name === composeOf(row) && problem.project === row.project;
   const mark = ({ severity, text }) =>
     html`<span class="named" title=${text}><${Mark} state=${severity === "error" ? "error" : "degraded"} /></span>`;
-  return html`<span class="named"><b>${service}</b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
+  const logs = logsOf(composeOf(row) ? `${composeOf(row)}/${service}` : service, row.project);
+  return html`<span class="named"><b><a href=${logs} title="Show the logs">${service}</a></b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
 }
 
 /** Return a service's containers: links to those with a port, and the names of the others. */
@@ -83,7 +87,7 @@ function containersCell(withPort, { containers = [], stopped = [], differs = [] 
   const plain = containers.filter((name) => !linked.map(located).includes(name));
   const line = (state, text) => html`<p class="named"><${Mark} state=${state} />${text}</p>`;
   return [
-    html`<${Links} rows=${linked} limit=${4} />`,
+    html`<${Links} rows=${linked.toSorted(bySeverity)} limit=${4} />`,
     plain.length > 0 && line("up", some(plain)),
     stopped.length > 0 && line("silent", `stopped: ${some(stopped)}`),
     differs.length > 0 && line("degraded", `replicas differ in ${differs.join(" and ")}`),
@@ -124,9 +128,10 @@ function Application({ cluster, listed, rows, title }) {
 
 /** Return the rows with the fields of their listing, whose states come from reports that cause no events. */
 function useListed(rows, resource) {
-  const { value, error } = useResource(projectPath(rows[0].project, resource), useTicks(INTERVAL_MS));
+  const { value, error, warning } = useResource(projectPath(rows[0].project, resource), useTicks(INTERVAL_MS));
   const listed = new Map(value?.items.map((each) => [each.id, each]));
-  return { items: rows.map((row) => ({ state: "unknown", ...listed.get(row.id), ...row })), error };
+  const items = rows.map((row) => ({ state: "unknown", ...listed.get(row.id), ...row }));
+  return { items: failingFirst(items, ({ state }) => (MARKS[state] ?? "down") === "down"), error, warning };
 }
 
 const stateOf = ({ state, reason }) => html`<span class="named" title=${reason}>

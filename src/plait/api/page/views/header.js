@@ -25,6 +25,7 @@ function switchTheme() {
 
 export function Header({ address, cluster, session, tabs, tab, onSearch }) {
   const { user } = session;
+  const { search = "q" } = tab;
   const tabLink = (each) =>
     html`<a href=${href({ view: each.name })} aria-current=${each === tab && "page"}>${each.label}</a>`;
   return html`<header>
@@ -32,10 +33,11 @@ export function Header({ address, cluster, session, tabs, tab, onSearch }) {
     <nav>
       ${tabs.map(tabLink)}
     </nav>
-    <input id="search" type="search" aria-label="Search" placeholder="Search names, addresses, hosts" autocomplete="off"
-      value=${address.q ?? ""}
-      onInput=${(event) => replace({ q: event.target.value })}
-      onKeyDown=${(event) => event.key === "Enter" && onSearch(event.target.value.trim())} />
+    <input id="search" type="search" aria-label="Search" autocomplete="off"
+      placeholder=${tab.search ? "Filter the lines" : "Search names, addresses, hosts"}
+      value=${address[search] ?? ""}
+      onInput=${(event) => replace({ [search]: event.target.value })}
+      onKeyDown=${(event) => event.key === "Enter" && !tab.search && onSearch(event.target.value.trim())} />
     ${user.project ? html`<span class="tag">project ${user.project}</span>` : html`<${Projects} cluster=${cluster} />`}
     <button class="plain" aria-label="Dark or light" title="Dark or light" onClick=${switchTheme}>
       <i class="moon"></i>
@@ -46,7 +48,7 @@ export function Header({ address, cluster, session, tabs, tab, onSearch }) {
 
 function Projects({ cluster: { project = "", projects } }) {
   if (!project && projects.length < 2) return null;
-  const choose = (event) => go({ project: event.target.value, select: null, edge: null });
+  const choose = (event) => go({ project: event.target.value, in: null, select: null, edge: null });
   const names = [...new Set(["", ...projects, project])];
   return html`<select aria-label="Project" value=${project} onChange=${choose}>
     ${names.map((name) => html`<option value=${name}>${name || "All projects"}</option>`)}
@@ -85,7 +87,7 @@ export function Health({ address, cluster, live: { outage }, problems, verdict: 
 
 function verdictOf(hosts, problems, outage, { value, error }) {
   if (outage) return ["unknown", outage.title];
-  if (!value) return ["unknown", error ? "No verdict" : "Checking …"];
+  if (!value || error) return ["unknown", error ? "No verdict" : "Checking …"];
   // An application has one entry for all its services.
   const count = problems.reduce((sum, { own }) => sum + (own[0].kind === "application" ? own.length : 1), 0);
   if (count) return [problems[0].state, counted(count, "problem")];

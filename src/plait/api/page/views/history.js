@@ -26,13 +26,13 @@ const cells = ({ started, ended, state, text, note }) => [
   ended ? `${dated(ended)} (${duration(new Date(ended) - new Date(started))})` : html`<b>not yet</b>`,
 ];
 
-export function History({ history: { incidents, maintenance = [], error }, search = "" }) {
+export function History({ history: { incidents, maintenance = [], error, warning }, search = "" }) {
   if (!incidents && !error) return null;
   const entries = [...maintenance.map(ofMaintenance), ...(incidents ?? []).map(ofIncident)]
     .filter(({ text, note }) => `${text} ${note}`.toLowerCase().includes(search.trim().toLowerCase()))
     .sort((one, other) => new Date(other.started) - new Date(one.started));
   const none = search ? "none matches" : "none is recorded";
-  return html`<${Card} title="Problems and maintenance" look="history" items=${entries} cells=${cells} error=${error}
-    about=${entries.length ? "of the whole cluster, in your time zone" : !error && none}
+  return html`<${Card} title="Problems and maintenance" look="history" items=${entries} cells=${cells} error=${error} warning=${warning}
+    about=${entries.length ? "of the whole cluster, in your time zone" : !error && !warning && none}
     heads=${["What", "Started", "Ended"]} />`;
 }

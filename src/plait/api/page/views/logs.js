@@ -1,50 +1,58 @@
 // The log of a container or a service, which follows new lines. The search box filters them.
 
-import { useLayoutEffect, useRef } from "../vendor/hooks.js";
-import { go, href } from "../data/address.js";
-import { useLogs } from "../data/logs.js";
-import { Failure, counted, dated, html, joined } from "../parts.js";
+import { useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
+import { go } from "../data/address.js";
+import { isTransient } from "../data/api.js";
+import { MOST_LINES, useLogs } from "../data/logs.js";
+import { Failure, Note, counted, dated, html, joined } from "../parts.js";
 
-const TAIL = "200";
+const TAIL = 2000;
 const NEAR_END_PX = 40;
 
-/** Return the address that shows the log of a name, as `plait logs` takes it. */
-export const logsOf = (name, project) => href({ view: "logs", logs: name, in: project, q: null, select: null });
-
 export function LogScreen({ address, cluster }) {
-  const { logs: name, tail = TAIL, since } = address;
-  const log = useLogs({ name, project: address.in ?? cluster.project, tail, since });
-  const wanted = (address.q ?? "").toLowerCase();
-  const lines = (log.lines ?? []).filter((line) => `${line.source} ${line.text}`.toLowerCase().includes(wanted));
+  const { logs: name, since, filter = "" } = address;
+  const project = address.in ?? cluster.project;
+  const limit = Math.min(/^[1-9]\d*$/.test(address.tail) ? address.tail : TAIL, MOST_LINES);
+  const [version, setVersion] = useState(0);
+  const log = useLogs({ name, project, limit, since }, version);
+  const lines = (log.lines ?? []).filter((line) => line.text.toLowerCase().includes(filter.toLowerCase()));
 
   function submit(event) {
     event.preventDefault();
-    const fields = Object.fromEntries([...new FormData(event.target)].map(([field, text]) => [field, text.trim()]));
-    go(fields);
+    const fields = [...new FormData(event.target)].map(([field, text]) => [field, text.trim()]);
+    const shown = { logs: name, tail: String(limit), since: since ?? "" };
+    if (fields.every(([field, text]) => text === shown[field])) setVersion(version + 1);
+    else go(Object.fromEntries(fields));
   }
 
   return html`<main class="view-logs">
-    <form class="card question" key=${joined(name, tail, since)} onSubmit=${submit}>
+    <form class="card question" key=${joined(name, limit, since)} onSubmit=${submit}>
       <label>Logs of <input name="logs" required defaultValue=${name} placeholder="container or service" /></label>
-      <label>Last <input name="tail" class="short" defaultValue=${tail} /></label>
+      <label>Last <input name="tail" class="short" type="number" min="1" max=${MOST_LINES} required defaultValue=${limit} /></label>
       <label>Since <input name="since" defaultValue=${since} placeholder="10m, or a date" /></label>
       <button class="primary">Show</button>
     </form>
     <${Failure} error=${log.error} />
     ${log.failures?.map((message) => html`<${Failure} error=${{ message }} />`)}
-    ${lines.length > 0 && html`<${Lines} lines=${lines} hasSource=${!log.isSingle} />`}
-    ${name && html`<p class="quiet" aria-live="polite">${summaryOf(log, lines)}</p>`}
+    ${log.notes?.map((text) => html`<${Note} text=${text} />`)}
+    ${lines.length > 0 && html`<${Lines} key=${filter} lines=${lines} hasSource=${!log.isSingle} />`}
+    ${name && html`<footer class="quiet">${summaryOf(log, lines)}${log.isCut && html`<${Earlier} limit=${limit} />`}</footer>`}
   </main>`;
 }
 
-function summaryOf({ lines: all, isCut, hasEnded, error }, lines) {
+function summaryOf({ lines: all, error }, lines) {
   if (!all) return "Loading …";
   const count = counted(all.length, "line");
   return joined(
-    lines.length < all.length ? `${lines.length} of ${count}` : count,
-    isCut && "earlier lines are left out",
-    hasEnded ? (error ? "reload to try again" : "the log has ended") : "following",
+    (!error || all.length) && (lines.length < all.length ? `${lines.length} of ${count}` : count),
+    error ? isTransient(error) && "trying again" : "following",
   );
+}
+
+function Earlier({ limit }) {
+  const load = () => go({ tail: Math.min(Math.max(5 * limit, TAIL), MOST_LINES) });
+  return html` · earlier lines are left out:${" "}
+    ${limit < MOST_LINES ? html`<button class="more" onClick=${load}>load more</button>` : html`<code>plait logs</code> prints all`}`;
 }
 
 /** The list stays at its end, unless the user has scrolled up. */
@@ -55,12 +63,12 @@ function Lines({ lines, hasSource }) {
   });
   const onScroll = ({ target }) =>
     (isAtEnd.current = target.scrollHeight - target.scrollTop - target.clientHeight < NEAR_END_PX);
+  const draw = ({ key, source, stream, time, text }) => html`<li key=${key} data-stream=${stream}>
+    <time class="quiet" title=${time}>${Date.parse(time) ? dated(time) : time}</time>
+    ${hasSource && html`<b>${source}</b>`}<samp>${text}</samp>
+  </li>`;
+  // Preact skips the markup that it has drawn already, so a new line costs little in a long log.
   return html`<ol class="card log mono" aria-label="Log" tabindex="0" ref=${list} onScroll=${onScroll}>
-    ${lines.map(
-      ({ key, source, stream, time, text }) => html`<li key=${key} data-stream=${stream}>
-        <time class="quiet" title=${time}>${time && dated(time)}</time>
-        ${hasSource && html`<b>${source}</b>`}<samp>${text}</samp>
-      </li>`,
-    )}
+    ${lines.map((line) => (line.markup ??= draw(line)))}
   </ol>`;
 }

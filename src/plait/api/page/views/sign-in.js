@@ -5,7 +5,7 @@ const focus = (input) => input?.focus();
 export function SignIn({ session }) {
   function submit(event) {
     event.preventDefault();
-    session.signIn(event.target.elements.token.value.trim());
+    session.signIn(event.target.elements.token.value);
   }
   return html`<main class="sign-in">
     <form class="card" onSubmit=${submit}>
