@@ -7,12 +7,15 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from tests.unit.cli.conftest import Answer, Cli
 
 from plait.cli.session import Session
 from plait.manifest import applying
+from plait.model.codec import decode, encode
+from plait.model.entities import Port
 from plait.store.api import Put, StoreUnavailable
-from plait.store.keys import docked
+from plait.store.keys import PORTS, docked
 
 Refused = Callable[..., None]
 WEB = "networks: {web: {subnets: [10.0.0.0/24]}}\n"
@@ -523,3 +526,14 @@ def test_validate_refuses_what_apply_would_and_names_what_it_can_not_check(
     refused("validate", "-f", file(WEB + "ports: {a: {network: web, address: 10.9.0.1}}"), says="net.yaml:2")
     answer = plait.ok("validate", "-f", file("routers: {edge: {gateway: infra/office}}"))
     assert "routers.edge.gateway: this depends on another project" in answer.out
+
+
+def test_a_group_may_name_a_finished_job_and_is_named_at_its_application_s_end(plait: Cli) -> None:
+    apply(plait, WEB + "ports: {a: {network: web}}\napplications: {shop: {placement: {job: {mode: job}}}}")
+    ((key, item),) = (each for each in plait.stored().items() if each[0].startswith(PORTS))
+    plait.put(Put(key, encode(replace(decode(Port, item.value), workload="shop/web"))))
+    printed = "".join(
+        apply(plait, "groups: {g: {containers: [shop/job]}, h: {containers: [shop/web, typo]}}")
+    )
+    assert ("names container typo" in printed, "shop/job without" in printed) == (True, False)
+    assert "its security groups g stay" in plait("application", "end", "shop", "--dry-run").err

@@ -26,6 +26,7 @@ from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
 from plait.manifest.plan.rule_sources import RuleSources, source_of
 from plait.manifest.text.reading import BlankKey, Entry, SourceFile, Statement, suggestion
 from plait.model.checks import Invalid
+from plait.model.compose.applications import Application
 from plait.model.entities import Port
 
 MAX_OBJECTS = 100_000
@@ -46,7 +47,7 @@ class DesiredState(NamedTuple):
     """All objects, the statements of those in the files, and those that are reported as kept, and why.
 
     `kept_fields`: the fields of the files' objects that have other values than the files imply.
-    `running`: the workloads of the project's ports. `sources`: the new ones of stored rules, by their keys.
+    `running`: the workloads of its ports and applications. `sources`: the new ones of stored rules, by key.
     """
 
     objects: Objects
@@ -102,6 +103,7 @@ def desired(statements: Sequence[Entry], project: StoredProject, *, prune: Prune
     objects |= sources.left_to_others(objects)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
     running = {each.workload for each in project.containers.values()}
+    running.update(one.workload(s.name) for one in project.entities.own(Application) for s in one.services)
     return DesiredState(objects, stated, kept, kept_fields, running, sources.changed())
 
 

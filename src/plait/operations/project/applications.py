@@ -175,6 +175,10 @@ async def end(
             f"the records of its volumes on {', '.join(sorted(ended.hosts_with_data))} stay: "
             f"'plait application delete {before.name}{before.project_option}' forgets them"
         )
+    if ended.is_ended and (staying := await _groups_of(context.intent, before)):
+        context.remark(
+            f"its security groups {', '.join(staying)} stay, until 'plait group delete' deletes them"
+        )
     after = before
     if not dry_run:
         after = await context.intent.applications.end(application, hosts)
@@ -183,6 +187,13 @@ async def end(
     lines = [f"{one['host']} {verb} {', '.join(one['containers']) or 'its part'}" for one in removes]
     row = EndedApplicationRow(**await APPLICATIONS.row(context.intent, after), removes=removes)
     return Result(row, lines or [f"no host has containers of {before.name!r}"])
+
+
+async def _groups_of(intent: Intent, application: Application) -> list[str]:
+    """Return the names of the groups that name only services of an application."""
+    groups = await intent.within(application.project).groups.list()
+    own = f"{application.name}/"
+    return [g.name for g in groups if g.containers and all(name.startswith(own) for name in g.containers)]
 
 
 def _check_hosts(application: Application, parts: ApplicationParts, hosts: Sequence[str]) -> None:
