@@ -14,6 +14,9 @@ from plait.model.compose.volumes import NO_DATA
 from plait.model.messages import Message
 
 _SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
+_OF_A_DATABASE = re.compile(
+    r"/(var/lib|bitnami)/(postgresql|mysql|mariadb|mongodb|clickhouse)(/|$)|/data/db$"
+)
 
 
 def entries(text: str) -> list[str]:
@@ -29,8 +32,11 @@ def label_line(project: Project, service: str, paths: Iterable[str]) -> str:
     return to_yaml({NO_DATA: value})
 
 
-def offer(project: Project, service: str, paths: Iterable[str]) -> str:
-    return f"if it is no data, give {service!r} the label '{label_line(project, service, paths)}'"
+def offer(project: Project, service: str, paths: Iterable[str], *, before: str = "", after: str = "") -> str:
+    """Return the label as a remedy between two others. It is none for a database's files."""
+    paths = [path for path in paths if not _OF_A_DATABASE.match(path)]
+    label = f"if it is no data, give {service!r} the label '{label_line(project, service, paths)}'"
+    return "; ".join(filter(None, (before, label if paths else "", after)))
 
 
 def _declared(project: Project, service: str) -> list[str]:

@@ -122,7 +122,9 @@ def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, s
         contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
         path, shown = (mount or used).path, str(contents or "size unknown")
         copy = "copy it" if mount and mount.source else "name a volume for it and copy it"
-        remedy = f"{copy}, or add {option(name, path)} to start without it; {offer(project, name, [path])}"
+        remedy = offer(
+            project, name, [path], before=f"{copy}, or add {option(name, path)} to start without it"
+        )
         if used.location and not used.source:
             shown += f", in the volume {used.location}"
         if mount is not None and project.is_unchanged(used):

@@ -177,7 +177,7 @@ class _Check:
     def _while_running(self) -> Iterator[Finding]:
         """Hosts may have different files, so the user can deny that a volume has passed on."""
         data, name, paths = self.arrival.data, self.name, tuple(p.path for _, p in self.paths if p.has_data)
-        label = offer(self.project, name, paths) if paths else ""
+        label = offer(self.project, name, paths)
         if self.has_data and (hosts := sorted(self.cluster.live_hosts(name) - {*data.service.hosts})):
             problem = f"service {name!r} still runs on {', '.join(hosts)}, with its data"
             yield Finding(name, paths, Message(problem, label), leaves=", ".join(hosts))
@@ -211,7 +211,7 @@ class _Check:
         problem = (
             f"the data of service {name!r} is on {self.former}, and {state} ({path.evidence(self.former)})"
         )
-        message = Message(problem, f"{remedy}; {offer(self.project, name, [path.path])}")
+        message = Message(problem, offer(self.project, name, [path.path], before=remedy))
         return Finding(name, (path.path,), message, first=first)
 
     def _measuring(self, need: Need) -> str:
@@ -251,5 +251,5 @@ class _Check:
                 f"service {name!r} stays on {where}, and would get a separate copy here ({listed})",
                 where,
             )
-        remedy = f"for separate copies, add {option(name)}; {offer(self.project, name, paths)}"
+        remedy = offer(self.project, name, paths, before=f"for separate copies, add {option(name)}")
         return Finding(name, paths, Message(problem, remedy), first, leaves)

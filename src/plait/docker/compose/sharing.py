@@ -54,8 +54,8 @@ def findings(
             if _is_local_data(project, placed, inner, written, is_held_elsewhere=is_held_elsewhere):
                 problem = f"service {own!r} shares {inner.source} with {other!r}, which {where}"
                 remedy = f"keep both on one host, or add {option(own, mount.path)} for separate copies"
-                label = offer(project, writer, [written.path])
-                yield Finding(own, (mount.path,), Message(problem, f"{remedy}; {label}"))
+                remedy = offer(project, writer, [written.path], before=remedy)
+                yield Finding(own, (mount.path,), Message(problem, remedy))
 
 
 def _settled(project: Project, cluster: ClusterFacts) -> set[str]:

@@ -196,13 +196,14 @@ def _missing_data(
         placed = [name for name in missing if ServiceData(stored, name).service.hosts]
         add = request.other(Choice.ADD, project.with_providers(missing))
         fetch = request.other(Choice.REMOVE, placed) if placed else add
-        label = declarations.offer(
-            project, missing[0], [mount.path for name, mount in declared if name == missing[0]]
+        remedy = (
+            f"to give the project up, take {', '.join(own)} away with --remove; "
+            f"to keep it here, first run '{fetch.command()}'{' on their host' if placed else ''}"
         )
+        first_paths = [mount.path for name, mount in declared if name == missing[0]]
         raise Invalid(
             f"this host has the data of {', '.join(own)}, but not that of {', '.join(missing)} ({paths})",
-            f"{label}; to give the project up, take {', '.join(own)} away with --remove; "
-            f"to keep it here, first run '{fetch.command()}'{' on their host' if placed else ''}",
+            declarations.offer(project, missing[0], first_paths, after=remedy),
         )
     if not (missing or own or project.has_data(project.mounts_in(project.containers_of(here)))):
         missing = [name for name in lacking if lacking[name] and ServiceData(stored, name).service.hosts]
