@@ -40,6 +40,7 @@ class Folder:
     def start(self, *command: str, **variables: str) -> subprocess.Popen:
         host = self.engine.host
         variables["PATH"] = f"{Path(plait_command()).parent}:{os.environ['PATH']}"
+        variables["PLAIT_STATE_DIR"] = str(self.path.parent / "state")
         return subprocess.Popen(
             ["ip", "netns", "exec", host.namespace, *command],
             cwd=self.path,
@@ -56,8 +57,14 @@ class Folder:
         return output
 
     def move(self, *arguments: str, **more) -> str:
-        output = self.run(plait_command(), "docker", "move", *arguments, **more)
-        print(f"{self.engine.host.name}# plait docker move", *arguments, f"\n{output}")
+        return self._plait_docker("move", *arguments, **more)
+
+    def deploy(self, *arguments: str, **more) -> str:
+        return self._plait_docker("deploy", *arguments, **more)
+
+    def _plait_docker(self, *arguments: str, **more) -> str:
+        output = self.run(plait_command(), "docker", *arguments, **more)
+        print(f"{self.engine.host.name}# plait docker", *arguments, f"\n{output}")
         return output
 
     def compose(self, *arguments: str, **more) -> str:

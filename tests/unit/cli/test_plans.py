@@ -535,5 +535,5 @@ def test_a_group_may_name_a_finished_job_and_is_named_at_its_application_s_end(p
     printed = "".join(
         apply(plait, "groups: {g: {containers: [shop/job]}, h: {containers: [shop/web, typo]}}")
     )
-    assert ("names container typo" in printed, "shop/job without" in printed) == (True, False)
+    assert ("(typo) without" in printed, "(shop/job) without" in printed) == (True, False)
     assert "its security groups g stay" in plait("application", "end", "shop", "--dry-run").err

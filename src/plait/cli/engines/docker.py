@@ -1,6 +1,5 @@
 """`plait docker`."""
 
-import os
 import shlex
 import sys
 from dataclasses import replace
@@ -12,24 +11,13 @@ import click
 from plait.cli import interrupts
 from plait.cli.commands import local_command
 from plait.cli.engines.adopt import adopt
+from plait.cli.engines.compose import deploy, env_files_option, move, project_name_option
 from plait.cli.output import printable, remark
 from plait.cli.session import Session, output_options
 from plait.operations.operation import examples
 from plait.operations.results import Columns, Result, Table, detailed
-from plait.runtime import agentless
 
 _OVERRIDE = "compose.plait.yaml"
-
-_project_name = click.option(
-    "--project-name", metavar="NAME", help="The project's name in Compose [default: as in Compose]."
-)
-_env_files = click.option(
-    "--env-file",
-    "env_files",
-    type=click.Path(path_type=Path),
-    multiple=True,
-    help="A file with variables (repeatable) [default: .env].",
-)
 
 
 @click.group()
@@ -40,7 +28,8 @@ def docker() -> None:
     """
 
 
-docker.add_command(adopt)
+for _command in (adopt, move, deploy):
+    docker.add_command(_command)
 
 
 @local_command("plait docker setup", "plait docker setup --undo", group=docker)
@@ -92,154 +81,6 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}; run this as root") from None
     session.send(detailed({"file": str(file), "dns": servers, "to do": left or "-"}))
-
-
-@local_command(
-    "plait docker move",
-    "plait docker move api worker",
-    "plait docker move --add mailer",
-    "plait docker move --remove db --only",
-    "plait docker move --undo",
-    group=docker,
-)
-@click.argument("services", nargs=-1)
-@click.option(
-    "-f",
-    "--file",
-    "files",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    multiple=True,
-    help="A file of the project (repeatable) [default: as in Compose].",
-)
-@_project_name
-@_env_files
-@click.option("--all", "runs_all", is_flag=True, help="Run all services here, even if other hosts run them.")
-@click.option("--add", is_flag=True, help="Run SERVICES here, besides this host's others.")
-@click.option("--remove", is_flag=True, help="Take SERVICES from this host, and keep its others.")
-@click.option(
-    "--only",
-    "is_only",
-    is_flag=True,
-    help="Start and stop only the services that come or go, and do not deploy this host's others.",
-)
-@click.option(
-    "--accept-data",
-    "accepted_data",
-    metavar="SERVICE[:PATH]",
-    multiple=True,
-    help="Start a service with this host's volumes as they are, even if they are empty, differ from its "
-    "data, or are a separate copy. With PATH, only the one at that path of its container (repeatable).",
-)
-@click.option(
-    "--copied",
-    "has_copied",
-    is_flag=True,
-    help="The files here are a complete and current copy of data that can't be compared, for example because "
-    "its host has died. An empty volume is still refused.",
-)
-@click.option(
-    "--remove-orphans",
-    is_flag=True,
-    help="Remove the containers of services that the files lack, but no volume.",
-)
-@click.option("--no-start", is_flag=True, help="Start no container, because a script deploys them.")
-@click.option(
-    "--renumber", is_flag=True, help="Give new subnets to this host's networks that overlap the project's."
-)
-@click.option("--undo", is_flag=True, help="Move the project back to Docker's bridges.")
-@click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks, and print the steps.")
-def move(
-    session: Session,
-    services: tuple[str, ...],
-    files: tuple[Path, ...],
-    project_name: str | None,
-    env_files: tuple[Path, ...],
-    runs_all: bool,
-    add: bool,
-    remove: bool,
-    is_only: bool,
-    accepted_data: tuple[str, ...],
-    has_copied: bool,
-    remove_orphans: bool,
-    no_start: bool,
-    renumber: bool,
-    undo: bool,
-    is_dry: bool,
-) -> None:
-    """Place services of this folder's Compose project on this host, and start them.
-
-    With SERVICES, this host runs only these, and finds the others on other hosts. Without them it runs those
-    that belong to it, or else all. The cluster stores that: see 'plait application'.
-
-    The command checks the project before it stops anything. Its first run adopts the networks, and leaves the
-    containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
-    compose.plait.yaml, with which Compose leaves the services of other hosts out.
-
-    Every writable mount is data, and a service starts only on its data or on an equal copy. The label
-    plait.no-data lists its paths that need no copy, such as a folder of logs.
-    """
-    from plait.docker.compose.client import find_compose
-    from plait.docker.compose.findings import DataRefusal
-    from plait.docker.compose.folder import find_folder
-    from plait.docker.compose.moving import Mover
-    from plait.docker.compose.reading import read_project
-    from plait.docker.compose.request import Choice, Request
-
-    if bool(services) + runs_all + undo > 1:
-        raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
-    if add + remove > bool(services):
-        raise click.UsageError(
-            "--add and --remove need SERVICES, and exclude each other: give one with names"
-        )
-    if undo and (no_start or renumber):
-        raise click.UsageError("--undo takes neither --no-start nor --renumber: leave them out")
-    if undo and is_only:
-        raise click.UsageError("--undo moves the whole project back: leave out --only")
-    if undo and (accepted_data or has_copied):
-        raise click.UsageError("--undo takes over no data: leave out --accept-data and --copied")
-    if session.project_option:
-        raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
-    if not undo and agentless.lacks_store(session.store_url):
-        raise click.ClickException(agentless.NO_MOVE)
-    given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
-    choice = next(filter(given.get, given), Choice.AS_BEFORE)
-    folder = find_folder(find_compose(Path()), files, env_files, project_name)
-    env_files = env_files or tuple(Path(os.path.relpath(file)) for file in folder.env_files)
-    named = {"-f": files, "--env-file": env_files, "--project-name": [project_name] if project_name else []}
-    flags = {"--undo": undo, "--dry-run": is_dry, "--no-start": no_start, "--renumber": renumber}
-    request = Request(
-        choice,
-        frozenset(services),
-        starts=not no_start,
-        accepted_data=frozenset(accepted_data),
-        removes_orphans=remove_orphans or folder.removes_orphans,
-        project_options=tuple(
-            word for option in named for value in named[option] for word in (option, str(value))
-        ),
-        flags=tuple(
-            flag for flag, is_set in (flags | {"--remove-orphans": remove_orphans}).items() if is_set
-        ),
-        is_only=is_only,
-        has_copied=has_copied,
-    )
-    mover = Mover(*read_project(folder, session, request), remark, is_dry)
-    try:
-        outcome = mover.move_back(request) if undo else mover.move(request, renumber=renumber)
-    except DataRefusal as refusal:
-        for line in (*refusal.lines, *refusal.other_paths):
-            remark(line)
-        raise
-    rows = [service._asdict() for service in outcome.services]
-    answer = {
-        "name": outcome.project,
-        "driver": "bridge" if undo else "plait",
-        "here": list(outcome.plan.here),
-        "elsewhere": list(outcome.plan.elsewhere),
-        "services": rows,
-        "steps": [str(step) for step in outcome.plan.steps],
-    }
-    columns = ("service", "runs_on") if undo else ("service", "belongs_to", "runs_on")
-    session.send(Result(answer, [Table(rows, Columns(columns))]))
 
 
 @local_command("plait docker mounts", "plait docker mounts --measure db", group=docker)
@@ -294,8 +135,8 @@ def mounts(session: Session, services: tuple[str, ...]) -> None:
     multiple=True,
     help="A file of the project, - for standard input (repeatable) [default: as in Compose].",
 )
-@_project_name
-@_env_files
+@project_name_option
+@env_files_option
 def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple[Path, ...]) -> None:
     """Print an override file that moves a Compose project from Docker's bridges to Plait.
 

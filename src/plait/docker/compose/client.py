@@ -57,6 +57,7 @@ class Volume(msgspec.Struct, frozen=True):
 
 class FileReference(msgspec.Struct, frozen=True):
     source: str = ""
+    target: str = ""
 
 
 class Triggers(msgspec.Struct, frozen=True):
@@ -352,6 +353,15 @@ class Compose:
         with NamedTemporaryFile("w", suffix=".yaml") as file:
             print(override, file=file, flush=True)
             self.with_options(f"--file={file.name}").run(*arguments)
+
+    def lines(self, *arguments: str) -> Iterator[str]:
+        """Yield a command's output as it comes, without the warnings that the move explains."""
+        try:
+            for line in programs.lines(*self.command, *arguments, cwd=self.folder, env=self.environment):
+                if not _WARNING.search(line) or any(warnings_in(line)):
+                    yield line
+        except OSError as error:
+            raise Invalid(str(error)) from None
 
     def run(self, *arguments: str) -> str:
         return _run(

@@ -51,6 +51,8 @@ class Decision:
     """Those of them that have no host, and that a profile may start here, and the portable jobs."""
     wanted: set[str]
     """Those of this host that are to run."""
+    chosen: set[str]
+    """Those of them that the request is about."""
     checked: set[str]
     """Those whose data the move has found in order here."""
     started: set[str]
@@ -182,6 +184,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         elsewhere=elsewhere,
         on_demand=_on_demand(project, placed, here),
         wanted=wanted,
+        chosen=chosen,
         checked=arriving,
         started=started,
         touched=started if is_first else chosen if request.is_only else here,

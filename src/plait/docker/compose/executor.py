@@ -79,13 +79,13 @@ class Executor:
             case steps.SetRestart(container, policy):
                 clients.docker(partial(DockerEngine.set_restart_policy, id=container.id, policy=policy))
             case steps.Recreate():
-                self._up(step, "--no-start", "--no-deps", "--force-recreate")
+                self.up(step, "--no-start", "--no-deps", "--force-recreate")
             case steps.Start():
                 self._start(step)
             case steps.Unschedule(jobs):
                 schedules.unregister(clients.compose, self.project.config, jobs)
             case steps.Schedule():
-                self._up(step, "--no-start", "--no-deps", "--no-recreate")
+                self.up(step, "--no-start", "--no-deps", "--no-recreate")
             case _:
                 assert_never(step)
 
@@ -138,7 +138,7 @@ class Executor:
         if not step.with_dependencies:
             flags.append("--no-deps")
         try:
-            self._up(step, "--detach", *flags)
+            self.up(step, "--detach", *flags)
         except Invalid as error:
             up = sorted(reading.read_running(self.project, self.clients))
             services = self.project.config.services
@@ -162,7 +162,7 @@ class Executor:
             for line in text.replace("\x1b[2K", "").splitlines():  # Compose 2.26 clears each line.
                 self.clients.caller.remark(line.expandtabs())
 
-    def _up(self, step: steps.Start | steps.Recreate | steps.Schedule, *flags: str) -> None:
+    def up(self, step: steps.Start | steps.Recreate | steps.Schedule, *flags: str) -> None:
         compose, folder, config = self.clients.compose, self.project.files.folder, self.project.config
         # Containers name their files in a label, and a move back removes this file.
         if folder.read().undo_starts is None:

@@ -84,6 +84,9 @@ class Mover:
             cluster = self._read_cluster(cluster.host)
             if any(isinstance(step, steps.Place) for step in plan.steps):
                 plan = replace(plan, placed=cluster.stored)  # Other hosts may have moved meanwhile.
+        return self.outcome(plan, cluster)
+
+    def outcome(self, plan: Plan, cluster: ClusterFacts) -> Outcome:
         alive = {name: cluster.live_hosts(name) for name in cluster.runs_on}
         return self._outcome(plan, cluster.host, alive)
 

@@ -29,7 +29,7 @@ from plait.model.engines.docker import (
 )
 from plait.net.docker.containers import ComposeOrigin, is_job_run
 
-_PULLS_ONCE = ("", "missing", "if_not_present", "never")
+PULLS_ONCE = ("", "missing", "if_not_present", "never")
 
 
 class NetworkNeeds(NamedTuple):
@@ -125,7 +125,9 @@ def as_plan(decision: Decision, planned: Sequence[Step], texts: Texts, warnings:
         steps=planned,
         warnings=[*decision.warnings, *warnings],
         here=sorted(decision.wanted),
+        chosen=sorted(decision.chosen),
         elsewhere=sorted(decision.elsewhere),
+        on_demand=sorted(decision.on_demand),
         placed=decision.placed,
         departures=decision.departures,
         override=texts.override,
@@ -209,7 +211,7 @@ def _is_current(project: Project, name: str) -> bool:
     service = config.services[name]
     if name not in project.hashes or name not in project.images:
         return False
-    if service.pull_policy not in _PULLS_ONCE or len(containers) != service.replicas:
+    if service.pull_policy not in PULLS_ONCE or len(containers) != service.replicas:
         return False
     return all(
         container.has_process

@@ -37,6 +37,7 @@ class Request:
     flags: tuple[str, ...] = ()
     is_only: bool = False
     has_copied: bool = False
+    verb: str = "move"
 
     @property
     def accepted_services(self) -> set[str]:
@@ -59,4 +60,4 @@ class Request:
         words += ["--only"] * self.is_only + ["--copied"] * self.has_copied
         for accepted in sorted(self.accepted_data):
             words += ("--accept-data", accepted)
-        return shlex.join(("plait", "docker", "move", *words, *more))
+        return shlex.join(("plait", "docker", self.verb, *words, *more))

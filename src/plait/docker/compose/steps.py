@@ -300,13 +300,20 @@ class Plan:
     warnings: Sequence[str] = ()
     here: Sequence[str] = ()
     """The services that this host is to run, without those of inactive profiles."""
+    chosen: Sequence[str] = ()
+    """Those of them that the request is about."""
     elsewhere: Sequence[str] = ()
+    on_demand: Sequence[str] = ()
     placed: Application | None = None
     departures: Sequence[Departure] = ()
     override: str = ""
     """The override file afterwards."""
     failure: Invalid | None = None
     """The command's error, after steps that only remove leftovers."""
+
+    @property
+    def is_partial(self) -> bool:
+        return self.chosen != self.here
 
 
 def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:

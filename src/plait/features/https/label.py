@@ -22,7 +22,7 @@ from plait.features.https.model import (
     port_of,
 )
 from plait.fields.table import TRUTHS
-from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join, ServiceUse
+from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join, ServiceUse, Site
 from plait.frontends.engines.serving import shortened
 from plait.intent import Intent, IntentError, NotFound
 from plait.intent.label_objects import end_unused
@@ -129,6 +129,17 @@ class _HttpLabel(FeatureLabel):
             with suppress(Invalid):  # `apply` reports it, and serves the other names.
                 found.append(_own_service(name, number, settings))
         return found
+
+    def sites(self, text: str, settings: ContainerSettings) -> Iterator[Site]:
+        options = parse_options(dict(settings.options))
+        targets = {port.number: port.target for port in settings.ports if port.protocol is Protocol.TCP}
+        for name, number in parse(text).items():
+            port = number or container_port(
+                name, settings.exposed if settings.service is None else [*targets]
+            )
+            target = port if number in targets.values() else targets.get(port, port)
+            path = "" if options.strip else syntax.split_name(name)[1]
+            yield Site(name, target, path or "/", options.backend.value)
 
     def uses(self, text: str, settings: ContainerSettings) -> Iterator[ServiceUse]:
         """A container with a wrong option holds its sites, so that a typo opens no path."""

@@ -9,6 +9,8 @@ plait.publish=127.0.0.1:8080:80  the same, at this address of the host alone
 plait.routes=10.8.0.0/24         it forwards packets from these addresses, as a VPN does
 plait.traefik=8099               it runs Traefik, which reads all hosts' routes at 127.0.0.1:8099
 plait.no-data=/logs              that path is no data; only `plait docker move` reads it, in the Compose files
+plait.rolling=false              `plait docker deploy` replaces it by stop and start
+plait.migration=true             `plait docker deploy` runs it first
 
 A feature may add a label of its own, whose text only that feature reads.
 """
@@ -38,6 +40,8 @@ from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 ROUTES, TRAEFIK = "plait.routes", "plait.traefik"
+ROLLING, MIGRATION = "plait.rolling", "plait.migration"
+OF_COMMANDS = (NO_DATA, ROLLING, MIGRATION)
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
 OF_FEATURES = {feature.label: feature.name for feature in features.FEATURES if feature.label}
@@ -46,7 +50,7 @@ OPTIONS = {
     for feature in features.FEATURES
     for option in feature.label_options
 }
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, TRAEFIK, NO_DATA, *OF_FEATURES, *OPTIONS)
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, TRAEFIK, *OF_COMMANDS, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
 _COMPOSE = "com.docker.compose."
 _WITH_ADDRESS = re.compile(r"(\[[^]]*\]|[^:.]*\.[^:]*):(.*)")
@@ -106,6 +110,15 @@ class ServiceUse(NamedTuple):
     digest: str
 
 
+class Site(NamedTuple):
+    """A name that a container serves, with the `port` and the `path` at which its requests arrive."""
+
+    name: str
+    port: int
+    path: str = "/"
+    protocol: str = "http"
+
+
 class FeatureLabel(Protocol):
     """A feature's label, which gives the services of a container a further use."""
 
@@ -117,6 +130,9 @@ class FeatureLabel(Protocol):
 
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
         """Return the further services that `apply` makes a container join. Raises Invalid."""
+
+    def sites(self, text: str, settings: ContainerSettings) -> Iterator[Site]:
+        """Yield the sites that a container serves. Raises Invalid."""
 
     def uses(self, text: str, settings: ContainerSettings) -> Iterator[ServiceUse]:
         """Yield the objects that the container keeps until it is removed."""
@@ -156,7 +172,7 @@ def is_ours(name: str) -> bool:
 
 def is_for_agent(name: str) -> bool:
     """Whether a label may be meant to change a container's network."""
-    return is_ours(name) and name != NO_DATA
+    return is_ours(name) and name not in OF_COMMANDS
 
 
 def gives_rights(name: str) -> bool:
@@ -175,7 +191,7 @@ def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
     return any(
         is_ours(name)
-        and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, TRAEFIK, NO_DATA, *OF_FEATURES, *OPTIONS)
+        and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, TRAEFIK, *OF_COMMANDS, *OF_FEATURES, *OPTIONS)
         for name in labels
     )
 

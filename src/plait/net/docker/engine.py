@@ -5,7 +5,7 @@ import re
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
 from contextlib import aclosing, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -139,6 +139,24 @@ class DockerEngine:
         present = filter(None, await asyncio.gather(*map(self.container, ids)))
         lasting = [container for container in present if container.state.status not in ("removing", "dead")]
         return sorted(lasting, key=lambda container: container.name)
+
+    async def definition(self, id: str) -> dict[str, Any]:
+        """Return a container's whole inspection."""
+        return await self._get(f"/containers/{quote(id)}/json", dict[str, Any])
+
+    async def create_container(self, name: str, request: Mapping[str, object]) -> str:
+        """Return its id."""
+        answer = await self._request("POST", f"/containers/create?name={quote(name)}", request)
+        return msgspec.json.decode(answer, type=_Created).id
+
+    async def archive(self, id: str, path: str) -> bytes:
+        """Return a container's file as a tar; b"" if it is missing."""
+        with _ignoring(_NOT_FOUND):
+            return await self._request("GET", f"/containers/{quote(id)}/archive?path={quote(path)}")
+        return b""
+
+    async def unpack(self, id: str, archive: bytes) -> None:
+        await self._request("PUT", f"/containers/{quote(id)}/archive?path=/", msgspec.Raw(archive))
 
     async def start(self, id: str) -> None:
         """Start a container; it may run already."""

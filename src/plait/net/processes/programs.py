@@ -58,6 +58,15 @@ def run(
     return Result(done.returncode, done.stdout, done.stderr)
 
 
+def lines(*command: str, env: Mapping[str, str] | None = None, cwd: Path | None = None) -> Iterator[str]:
+    """Yield both outputs of a program while it runs, however long. Raises OSError, also if it fails."""
+    pipes = subprocess.DEVNULL, subprocess.PIPE, subprocess.STDOUT
+    with subprocess.Popen(command, -1, None, *pipes, errors="replace", env=env, cwd=cwd) as child:
+        yield from (line.rstrip("\n") for line in child.stdout or ())
+    if child.returncode:
+        raise ChildProcessError(f"exit status {child.returncode}")
+
+
 @contextmanager
 def connected(*command: str) -> Iterator[socket.socket]:
     """Run a program during the block, and yield a socket to its input and output. Raises OSError."""

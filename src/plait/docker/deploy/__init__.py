@@ -1,0 +1,13 @@
+"""`plait docker deploy`. docs/design/applications.md has the reasons.
+
+deploying      takes the steps of a deployment
+images         pulls and builds
+rollout        starts, replaces and removes containers
+rollback       restores the former release
+notes          what a host remembers of a project, with its former containers
+mounted_files  the mounted files that have changed since a container's start
+services       which services are replaced in which way, and which are rolled back
+judge          the one rule by which a deployment has worked
+watching       applies that rule until it has a verdict
+sites          asks the containers of a site
+"""

@@ -1,0 +1,105 @@
+"""The one rule by which a deployment has worked. Pure.
+
+Rule 1: a container works if it is healthy and has run for `STEADY_S`, or is a job that has ended well.
+Rule 2: a container may crash or be unhealthy while others start. It fails only by a run that began after the
+patience had ended, because Docker waits up to a minute before a restart (moby, restartmanager.go).
+Rule 3: a container of a site must answer, and not with a 5xx. A 503 with `Retry-After` is maintenance.
+Rule 4: what has not worked before, and needs a service that does not run on its host yet, can't be judged.
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from plait.frontends.engines.labels import OF_FEATURES, SERVICE
+from plait.model.engines.traefik import is_traefiks, option
+from plait.net.docker.containers import Container
+
+STEADY_S = 5
+PATIENCE_S = 35
+"""For a database's start, or for the next health check at Docker's default interval."""
+_FROM_A_PROXY = (0, 502, 503, 504)
+
+
+class Verdict(Enum):
+    STARTS = auto()
+    FALTERS = auto()
+    FAILS = auto()
+    UNKNOWN = auto()
+
+
+class Finding(NamedTuple):
+    """A container that is not known to work. `site`: the name for which it was asked."""
+
+    container: Container
+    verdict: Verdict
+    text: str
+    site: str = ""
+
+    def __str__(self) -> str:
+        return f"container {self.container.name} {self.text}"
+
+
+class Answer(NamedTuple):
+    """`status` 0: there is none, for the `reason`. None: the container can't be asked."""
+
+    site: str
+    status: int | None
+    reason: str = ""
+    has_retry_after: bool = False
+
+    @property
+    def is_good(self) -> bool:
+        return 0 < (self.status or 0) < 500
+
+
+def is_balanced(labels: Mapping[str, str]) -> bool:
+    has_traefik = any(map(is_traefiks, labels)) and (option(labels, "enable") or "").lower() != "false"
+    return has_traefik or not labels.keys().isdisjoint((SERVICE, *OF_FEATURES))
+
+
+def of_container(container: Container, now: float, *, patient_until: float) -> Finding | None:
+    """Apply rules 1 and 2. Times are in seconds since 1970."""
+    state = container.state
+    end = "has run out of memory" if state.oom_killed else f"has exited with status {state.exit_code}"
+    if state.status == "restarting":
+        verdict = Verdict.FAILS if state.has_started_after(patient_until) else Verdict.FALTERS
+        return Finding(container, verdict, f"{end}, and keeps restarting")
+    if state.paused:
+        return Finding(container, Verdict.UNKNOWN, "is paused")
+    if state.error and not state.running:
+        return Finding(container, Verdict.FAILS, f"can't start ({state.error})")
+    if not container.has_run:
+        return Finding(container, Verdict.FAILS, "has not started")
+    if not state.running:
+        is_server = container.always_restarts or container.publishes or is_balanced(container.labels)
+        return Finding(container, Verdict.FAILS, end) if state.exit_code or is_server else None
+    if state.health is not None and state.health.status == "unhealthy":
+        return Finding(container, Verdict.FAILS if now > patient_until else Verdict.FALTERS, "is unhealthy")
+    if not state.is_healthy or now < state.started_at_s + STEADY_S:
+        return Finding(container, Verdict.STARTS, "is starting")
+    return None
+
+
+def of_answer(container: Container, answer: Answer, waited_s: float, *, patience_s: float) -> Finding | None:
+    """Apply rule 3. With any patience, a backend without a health check gets its time to open its port."""
+    if answer.is_good:
+        return None
+    text = f"answers {answer.status}" if answer.status else "does not answer"
+    if answer.status is None:
+        text = "can't be asked"
+    text += f" for {answer.site}" + (answer.reason and f" ({answer.reason})")
+    if answer.status is None or (answer.status == 503 and answer.has_retry_after):
+        return Finding(container, Verdict.UNKNOWN, text, answer.site)
+    limit_s = PATIENCE_S if patience_s and answer.status in _FROM_A_PROXY else patience_s
+    return Finding(container, Verdict.FALTERS if waited_s < limit_s else Verdict.FAILS, text, answer.site)
+
+
+def excused(finding: Finding, absent: Collection[str], *, needs: Collection[str], log: str) -> Finding:
+    """Apply rule 4 to what has not worked before. `depends_on` is often incomplete, so a `log` counts."""
+    awaited = [n for n in absent if finding.site or n in needs or re.search(rf"\b{re.escape(n)}\b", log)]
+    if not awaited or finding.verdict is Verdict.UNKNOWN:
+        return finding
+    text = f"{finding.text}, while no other host runs {', '.join(sorted(awaited))}"
+    return finding._replace(verdict=Verdict.UNKNOWN, text=text)

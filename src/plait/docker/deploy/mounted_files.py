@@ -1,0 +1,97 @@
+"""The mounted files that differ from those with which a container has started.
+
+Rule 1: files count, and the folders inside the project's. Others, such as /var/log, are no configuration.
+Rule 2: a mount that a container of the project writes does not count.
+Rule 3: contents decide, because a checkout gives all files new dates. A deployment notes them. For a
+container that has started without one, a file counts as changed if it was written after that start.
+"""
+
+import os
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from plait.docker.compose.facts import Project
+from plait.docker.deploy.notes import Run
+from plait.docker.deploy.sites import daemon
+from plait.model.compose.service_data import is_data
+from plait.net.disk.folders import contents_at
+from plait.net.docker.containers import Container, Mount
+
+
+def changes(
+    project: Project, containers: Iterable[Container], noted: Mapping[str, Run], *, with_data: Collection[str]
+) -> dict[str, list[str]]:
+    """Return the changed paths by container id. A folder that a checkout has replaced is empty inside."""
+    changed: dict[str, list[str]] = {}
+    for container in (container for container in containers if container.has_process):
+        for mount in watched(project, container):
+            is_lost = os.path.isdir(mount.source) and _is_replaced(container, mount)
+            is_lost &= container.origin.service not in with_data
+            if is_lost or _has_changed(container, mount, noted.get(container.id, Run())):
+                changed.setdefault(container.id, []).append(mount.source)
+    return changed
+
+
+def runs(
+    project: Project,
+    deployed: Collection[str],
+    noted: Mapping[str, Run],
+    behind: Mapping[str, Collection[str]],
+    *,
+    with_data: Collection[str],
+) -> dict[str, Run]:
+    """Return the notes after a deployment. `behind`: the `changes` that have not taken effect."""
+    after = {container.id: noted[container.id] for container in project.own if container.id in noted}
+    for container in project.containers_of(deployed):
+        digests = {mount.source: _digest(mount.source) for mount in watched(project, container)}
+        for path in behind.get(container.id, ()):
+            # Without a note, the warning for a service with data was a guess, and is not repeated.
+            unknown = _digest(path) if container.origin.service in with_data else "unknown"
+            digests[path] = noted.get(container.id, Run()).digests.get(path, unknown)
+        after[container.id] = Run(container.state.started_at, digests)
+    return after
+
+
+def watched(project: Project, container: Container) -> Iterator[Mount]:
+    """Apply rules 1 and 2. Docker has a secret or a config with a `file` as a bind mount, too."""
+    written = [
+        Path(mount.location)
+        for name in project.config.services
+        for mount in project.mounts(name)
+        if mount.is_writable and mount.location.startswith("/")
+        if not (mount in project.data_mounts(name) and project.is_unchanged(mount))
+    ]
+    for mount in container.mounts or ():
+        path = Path(mount.source)
+        is_own = path.is_dir() and path.is_relative_to(project.files.folder.files[0].parent)
+        is_written = any(path.is_relative_to(other) or other.is_relative_to(path) for other in written)
+        if mount.type == "bind" and is_data("bind", mount.source) and (is_own or path.is_file()):
+            yield from () if is_written else [mount]
+
+
+def _digest(path: str) -> str:
+    return contents.digest if (contents := contents_at(path)) else ""
+
+
+def _has_changed(container: Container, mount: Mount, noted: Run) -> bool:
+    """Apply rule 3. The note may be from an earlier run of the container."""
+    if noted.digests.get(mount.source) == (digest := _digest(mount.source)):
+        return False
+    if noted.started_at == container.state.started_at and mount.source in noted.digests:
+        return True
+    if _is_replaced(container, mount) and os.path.isfile(mount.source):
+        return _digest(_inside(container, mount)) != digest
+    paths = (Path(mount.source), *Path(mount.source).rglob("*"))
+    return any(os.lstat(path).st_ctime > container.state.started_at_s for path in paths)
+
+
+def _is_replaced(container: Container, mount: Mount) -> bool:
+    """Whether a container still has the file or folder that was at that path before."""
+    with suppress(OSError):
+        return not os.path.samefile(_inside(container, mount), mount.source)
+    return False
+
+
+def _inside(container: Container, mount: Mount) -> str:
+    return f"{daemon().path_of('/proc')}/{container.state.pid}/root{mount.destination}"

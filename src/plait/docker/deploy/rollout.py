@@ -1,0 +1,121 @@
+"""Starts, replaces and removes the containers of a deployment. Methods raise Invalid."""
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from plait.docker.compose import steps
+from plait.docker.compose.executor import Executor
+from plait.docker.compose.facts import services_of
+from plait.docker.deploy import services
+from plait.docker.deploy.judge import PATIENCE_S, STEADY_S, Verdict
+from plait.docker.deploy.watching import Failure, Watcher
+from plait.model.checks import Invalid
+from plait.net.docker.containers import Container
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """`counts`: the containers that each service is to have, in the order of their dependencies.
+
+    `before`: those that they had. `is_partial`: the host's other services must stay as they are.
+    """
+
+    watcher: Watcher
+    counts: Mapping[str, int]
+    before: Sequence[Container]
+    with_data: Collection[str]
+    is_partial: bool
+
+    def untouched(self, names: Collection[str]) -> list[Container]:
+        """Return the containers of some services that have run since before the deployment."""
+        runs = {(container.id, container.state.started_at) for container in self.before}
+        return [c for c in self.watcher.look(names) if c.has_process and (c.id, c.state.started_at) in runs]
+
+    def successors(self) -> list[Container]:
+        """Return the new containers of the services that ran before. They may have other addresses."""
+        own = self.watcher.look(services_of(c for c in self.before if c.has_process))
+        return [c for c in own if c.has_process and c.id not in (old.id for old in self.before)]
+
+    def step(self, names: Sequence[str], more: int = 0) -> steps.Start:
+        """Return the start of some services, with `more` containers than each is to have."""
+        config = self.watcher.project.config
+        needs = set() if self.is_partial else services.needs(config, names) & self.counts.keys()
+        counts = {name: self.counts[name] + more * (name in names) for name in {*names, *needs}}
+        scales = {name: count for name, count in counts.items() if count != config.services[name].replicas}
+        return steps.Start(names, scales, deploys=True, with_dependencies=not self.is_partial)
+
+    def up(self, names: Sequence[str], *flags: str, more: int = 0) -> None:
+        """Run `docker compose up`. Raises Failure."""
+        watcher, flags = self.watcher, (*flags, *["--no-deps"] * self.is_partial)
+        try:
+            Executor(watcher.project, watcher.clients).up(self.step(names, more), *flags)
+        except Invalid as error:
+            tried = (c for c in watcher.look(self.counts) if c.has_run or c.has_failed_start)
+            failed = [f for f in watcher.findings(tried) if f.verdict in (Verdict.FALTERS, Verdict.FAILS)]
+            raise watcher.failure(failed, str(error)) from None
+
+    def start_all(self) -> None:
+        """Let Compose replace and start the rest, as far as possible while other hosts run nothing."""
+        watcher = self.watcher
+        try:
+            self.up([*self.counts], "--detach")
+        except Failure as failure:
+            own = watcher.look(self.counts)
+            if failure.findings or not any(f.verdict is Verdict.UNKNOWN for f in watcher.findings(own)):
+                raise
+            watcher.clients.caller.warn(f"not judged: {failure}")
+            for container in (container for container in own if not container.has_run):
+                needs = watcher.project.config.services[container.origin.service].depends_on.values()
+                if all(how.get("condition") != "service_completed_successfully" for how in needs):
+                    watcher.docker.run("start", container.id)
+
+    def roll(self, name: str, old: Sequence[Container]) -> None:
+        """Start a service's new containers beside the old ones, and remove those once the new ones work."""
+        watcher, ids = self.watcher, {container.id for container in old}
+        self.remove([container for container in watcher.look([name]) if not container.has_process])
+        needs = services.needs(watcher.project.config, [name]) & self.counts.keys()
+        if needs and not self.is_partial:
+            self.up(sorted(needs), "--no-start")  # The next call starts and awaits their new containers.
+        try:
+            self.up([name], "--detach", "--no-recreate", more=len(old))
+            has_answered = any(site for service, site in watcher.worked if service == name)
+            watcher.verify([name], patience_s=0, asks=has_answered, but=ids)
+        except Invalid:
+            self.remove([container for container in watcher.look([name]) if container.id not in ids])
+            raise
+        self.reload_nginx()
+        self.remove(old)
+        self.reload_nginx()
+
+    def verify(self, names: Collection[str]) -> None:
+        """Judge some services. A site that fails only since another service was replaced gets one restart."""
+        watcher = self.watcher
+        with_data = [container.id for container in watcher.look(self.with_data) if container.has_process]
+        is_settled = watcher.worked and with_data == [c.id for c in self.untouched(self.with_data)]
+        patience_s = STEADY_S if is_settled else PATIENCE_S
+        if self.successors():
+            watcher.verify(names, patience_s=patience_s, asks=False)
+            found = watcher.findings(self.untouched(names), asks=True)
+            stale = {f.container.id: f.container for f in found if f.site and watcher.has_worked(f)}
+            self.restart(stale.values(), "in case it remembers a former address")
+        watcher.verify(names, patience_s=patience_s, asks=True)
+
+    def reload_nginx(self) -> None:
+        """nginx resolves the names in its configuration only when it reads that. A reload loses nothing."""
+        last_start = max((container.state.started_at_s for container in self.successors()), default=0)
+        for container in self.watcher.project.containers_of(self.counts):
+            is_nginx = "nginx" in (container.path.rpartition("/")[2], *(container.args or ()))
+            if is_nginx and container.has_process and container.state.started_at_s < last_start:
+                with suppress(Invalid):  # The judge sees the result.
+                    self.watcher.docker.run("exec", container.id, "nginx", "-s", "reload")
+
+    def restart(self, containers: Collection[Container], why: str) -> None:
+        for container in containers:
+            self.watcher.say(f"restart {container.name} {why}")
+            self.watcher.docker.run("restart", container.id)
+
+    def remove(self, containers: Collection[Container]) -> None:
+        if ids := [container.id for container in containers]:
+            self.watcher.docker.run("stop", *ids)
+            self.watcher.docker.run("rm", *ids)

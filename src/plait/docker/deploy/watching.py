@@ -1,0 +1,151 @@
+"""Watches a project's containers on this host until the judge has a verdict. Methods raise Invalid."""
+
+import os
+import time
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from plait.docker.compose.client import Compose
+from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.reading import Clients
+from plait.docker.deploy import judge, services, sites
+from plait.docker.deploy.judge import Finding, Verdict
+from plait.model.checks import Invalid
+from plait.model.compose.applications import Mode
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
+
+_LAST_LINES = 50
+_EVERY_S = 0.3
+
+
+class Failure(Invalid):
+    """A deployment has not worked, because of these `findings` if there are any."""
+
+    findings: Collection[Finding] = ()
+
+
+@dataclass(slots=True)
+class Watcher:
+    """`project` follows Docker by `look`. `worked`: each service that did before, also with each site."""
+
+    project: Project
+    clients: Clients
+    cluster: ClusterFacts
+    worked: set[tuple[str, str]] = field(default_factory=set)
+
+    @property
+    def absent(self) -> set[str]:
+        """The servers that belong only to other hosts, and run on none."""
+        servers = (s for s in self.cluster.stored.services if s.mode is Mode.SERVER and s.hosts)
+        elsewhere = (service.name for service in servers if self.cluster.host not in service.hosts)
+        return {name for name in elsewhere if not self.cluster.live_hosts(name)}
+
+    @property
+    def compose(self) -> Compose:
+        return self.clients.compose.with_options(f"--file={self.project.files.folder.override}")
+
+    @property
+    def docker(self) -> Compose:
+        """Docker's own command, which reaches the same daemon."""
+        return replace(self.clients.compose, command=("docker",), warn=None)
+
+    def look(self, names: Collection[str]) -> list[Container]:
+        """Return the containers that some services have now."""
+        self.project = replace(self.project, containers=self.clients.docker(DockerEngine.inspect))
+        return self.project.containers_of(names)
+
+    def note_what_works(self, names: Collection[str], *, asks: bool) -> list[Container]:
+        """Return the containers that run well."""
+        now, well = time.time(), []
+        for container in (container for container in self.look(names) if container.state.is_healthy):
+            is_steady = not judge.of_container(container, now, patient_until=now)
+            if is_steady or not container.restart_count:
+                well.append(container)
+                good = [answer.site for answer in sites.answers(container) if answer.is_good] if asks else []
+                self.worked.update((container.origin.service, site) for site in ("", *good))
+        return well
+
+    def has_worked(self, finding: Finding) -> bool:
+        return (finding.container.origin.service, finding.site) in self.worked
+
+    def findings(
+        self,
+        containers: Iterable[Container],
+        waited_s: float = 0,
+        *,
+        patience_s: float = 0,
+        asks: bool = False,
+    ) -> Iterator[Finding]:
+        now = time.time()
+        for container in containers:
+            found = [judge.of_container(container, now, patient_until=now - waited_s + patience_s)]
+            answers = sites.answers(container) if asks and container.state.is_healthy else ()
+            found += (judge.of_answer(container, one, waited_s, patience_s=patience_s) for one in answers)
+            for finding in filter(None, found):
+                if self.absent and not self.has_worked(finding):
+                    needs = services.needs(self.project.config, [container.origin.service])
+                    log = "" if finding.verdict is Verdict.STARTS else self._last_lines(container)
+                    finding = judge.excused(finding, self.absent, needs=needs, log=log)
+                yield finding
+
+    def verify(
+        self, names: Collection[str], *, patience_s: float, asks: bool, but: Collection[str] = ()
+    ) -> None:
+        """Wait until the containers of some services work, `but` for those with these ids. Raises Failure."""
+        began, waiting = time.monotonic(), False
+        while True:
+            containers = [container for container in self.look(names) if container.id not in but]
+            if patience_s and any(_is_first_start(container) for container in containers):
+                began = time.monotonic()  # The others may need it.
+            found = list(
+                self.findings(containers, time.monotonic() - began, patience_s=patience_s, asks=asks)
+            )
+            if failed := [finding for finding in found if finding.verdict is Verdict.FAILS]:
+                raise self.failure(failed)
+            if not (open := [f.container.name for f in found if f.verdict is not Verdict.UNKNOWN]):
+                break
+            if not waiting:
+                self.say(f"wait for {', '.join(dict.fromkeys(open))}")
+            waiting = True
+            time.sleep(_EVERY_S)
+        for finding in found:
+            self.clients.caller.warn(f"not judged: {finding}")
+
+    def failure(self, findings: Collection[Finding], problem: str = "") -> Failure:
+        """Print the containers' last lines, because a CI job keeps only this, and return the error."""
+        for container in {finding.container.id: finding.container for finding in findings}.values():
+            lines = self._last_lines(container).splitlines()
+            self.say(f"the last lines of {container.name}:{'' if lines else ' none'}")
+            for line in lines:
+                self.say(f"  {line}")
+        failure = Failure("; ".join(filter(None, (problem, *map(str, findings)))))
+        failure.findings = findings
+        return failure
+
+    def say(self, line: str) -> None:
+        self.clients.caller.remark(line.expandtabs())
+
+    def show(self, step: str, *arguments: str) -> None:
+        """Print a step, and the output of its command of Compose."""
+        self.say(step)
+        # An attestation has the time of its build, which would make each image a new one.
+        variables = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **(self.compose.environment or os.environ)}
+        try:
+            for line in replace(self.compose, environment=variables).lines(*arguments):
+                self.say(f"  {line}")
+        except Invalid as error:
+            raise Invalid(f"the step '{step}' has failed ({error})", "its output is above") from None
+
+    def _last_lines(self, container: Container) -> str:
+        with suppress(Invalid):  # Its logging driver may not support reading.
+            return "\n".join(self.docker.lines("logs", f"--tail={_LAST_LINES}", container.id))
+        return ""
+
+
+def _is_first_start(container: Container) -> bool:
+    health = container.state.health
+    return bool(
+        container.has_process and not container.restart_count and health and health.status == "starting"
+    )

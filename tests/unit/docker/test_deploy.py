@@ -1,0 +1,247 @@
+"""The decisions of `plait docker deploy`."""
+
+import dataclasses
+import os
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+import pytest
+from tests.unit.docker.compose.world import NAMED, TEXT, Instance, World, config_of, mounting
+
+from plait.docker.compose.declarations import offer
+from plait.docker.deploy import judge, mounted_files, services, sites
+from plait.docker.deploy.judge import Answer, Finding, Verdict
+from plait.docker.deploy.notes import Notes, Run
+from plait.frontends.engines.labels import Site
+from plait.model.checks import Invalid
+from plait.net.docker.containers import Container
+
+STARTS, FALTERS, FAILS, UNKNOWN = Verdict
+ROLLS = {"labels": {"plait.service": "api:80"}, "healthcheck": {"test": ["CMD", "true"]}}
+
+
+def container(status="running", *, at=100, health="", policy="", labels=None, mounts=(), id="a", **state):
+    """Return the container of service api, which has started `at` a time; None: never."""
+    shown = msgspec.to_builtins(Instance("api", 1, "", policy, status).inspected())
+    shown["State"] |= {"Running": status in ("running", "restarting", "paused"), **state}
+    shown["State"]["Health"] = {"Status": health} if health else None
+    if at is not None:
+        shown["State"]["StartedAt"] = datetime.fromtimestamp(at, UTC).isoformat()
+    shown["Config"] |= {"Labels": shown["Config"]["Labels"] | (labels or {}), "ExposedPorts": {"81/tcp": {}}}
+    mounts = [{"Type": "bind", "Source": str(path), "Destination": "/absent"} for path in mounts]
+    return msgspec.convert(shown | {"Id": id, "Mounts": mounts}, Container)
+
+
+def project(own=(), checkout=None, **by_name):
+    host = World(config_of(**by_name)).hosts["h1"]
+    host.check_out(checkout or {})
+    return dataclasses.replace(host.project(), containers=own)
+
+
+@pytest.mark.parametrize(
+    ("one", "verdict"),
+    [
+        (container(), None),
+        (container(at=106), STARTS),
+        (container(health="healthy"), None),
+        (container(health="healthy", at=106), STARTS),
+        (container(health="starting"), STARTS),
+        (container(health="unhealthy"), FAILS),
+        (container("exited"), None),
+        (container("exited", policy="on-failure"), None),
+        (container("exited", ExitCode=1), FAILS),
+        (container("exited", policy="unless-stopped"), FAILS),
+        (container("exited", labels={"plait.http": "a.example"}), FAILS),
+        (container("created", at=None), FAILS),
+        (container("restarting", at=104), FALTERS),
+        (container("restarting", at=106), FAILS),
+        (container("paused", Paused=True), UNKNOWN),
+    ],
+)
+def test_a_container_works_if_it_runs_steadily_or_is_a_job_that_ended_well(one, verdict):
+    finding = judge.of_container(one, 110, patient_until=105)
+    assert (finding and finding.verdict) == verdict
+
+
+def test_a_container_may_be_unhealthy_while_others_start():
+    assert judge.of_container(container(health="unhealthy"), 110, patient_until=120).verdict is FALTERS
+
+
+def test_a_finding_names_the_container_and_its_end():
+    finding = judge.of_container(container("exited", ExitCode=137, OOMKilled=True), 110, patient_until=0)
+    assert str(finding) == "container shop-api-1 has run out of memory"
+
+
+@pytest.mark.parametrize(
+    ("answer", "patience_s", "verdict"),
+    [
+        *((Answer("a", status), 0, None) for status in (200, 302, 401, 404, 499)),
+        (Answer("a", 500), 5, FAILS),
+        (Answer("a", 500), 35, FALTERS),
+        (Answer("a", 502), 5, FALTERS),
+        (Answer("a", 502), 0, FAILS),
+        (Answer("a", 0), 0, FAILS),
+        (Answer("a", 503), 0, FAILS),
+        (Answer("a", 503, has_retry_after=True), 0, UNKNOWN),
+        (Answer("a", None), 0, UNKNOWN),
+    ],
+)
+def test_a_site_must_not_answer_with_a_5xx(answer, patience_s, verdict):
+    finding = judge.of_answer(container(), answer, 10, patience_s=patience_s)
+    assert (finding and finding.verdict) == verdict
+
+
+@pytest.mark.parametrize(
+    ("site", "needs", "log", "verdict"),
+    [
+        ("a.example", (), "", UNKNOWN),
+        ("", ("app",), "", UNKNOWN),
+        ("", (), 'host not found in upstream "app:8000"', UNKNOWN),
+        ("", ("db",), "the application lacks a key", FAILS),
+    ],
+)
+def test_only_a_failure_that_may_be_due_to_an_absent_service_is_excused(site, needs, log, verdict):
+    finding = Finding(container(), FAILS, "fails", site)
+    assert judge.excused(finding, ["app"], needs=needs, log=log).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [
+        ({"plait.service": "api:80"}, []),
+        ({"plait.http": "a.example,b.example:82/c"}, [Site("a.example", 81), Site("b.example/c", 82, "/c")]),
+        ({"plait.http": "a.example/c", "plait.http.strip": "true"}, [Site("a.example/c", 81)]),
+        ({"plait.http": "a.example", "plait.service": "api:80:8000"}, [Site("a.example", 8000)]),
+        ({"plait.http": "a.example", "plait.http.backend": "grpc"}, [Site("a.example", 81, "/", "grpc")]),
+        ({"plait.http": ""}, []),
+        ({"traefik.http.routers.a.rule": "Host(`a.example`)"}, [Site("a.example", 81)]),
+        ({"traefik.http.routers.a.rule": "Host(`a.example`) && PathPrefix(`/b`)"}, []),
+        ({"traefik.http.routers.a.rule": "Host(`a.example`)", "traefik.enable": "false"}, []),
+    ],
+)
+def test_labels_give_the_port_and_path_at_which_a_container_is_asked(labels, expected):
+    assert list(sites.sites_of(container(labels=labels))) == expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "obstacle"),
+    [
+        ({}, ""),
+        ({"labels": {"traefik.enable": "true"}}, ""),
+        ({"labels": {"plait.http": "a.example", "plait.rolling": "true"}}, ""),
+        (
+            {"labels": {"plait.http": "a.example", "plait.rolling": "False"}},
+            "has the label plait.rolling=false",
+        ),
+        ({"labels": {}}, "has no load balancer"),
+        ({"healthcheck": None}, "has no health check"),
+        ({"healthcheck": {"disable": True}}, "has no health check"),
+        ({"ports": [{"target": 80}]}, "has ports"),
+        ({"container_name": "api"}, "has a container_name"),
+        ({"networks": {"default": {"ipv4_address": "10.0.0.9"}}}, "has a fixed address"),
+        ({"network_mode": "host"}, "shares a namespace or its mounts"),
+        (NAMED, "has data"),
+        (mounting("./uploads:/uploads"), "has data"),
+        (mounting("./uploads:/uploads:ro"), ""),
+        (mounting("./app.conf:/app.conf"), ""),
+    ],
+)
+def test_a_service_rolls_unless_it_has_an_obstacle(settings, obstacle):
+    own = project([container()], {"/shop/app.conf": TEXT}, api=ROLLS | settings)
+    assert services.obstacle_to_rolling(own, "api", has_data=services.has_data(own, "api")) == obstacle
+
+
+def test_a_service_does_not_roll_under_a_sidecar():
+    own = project([container()], api=ROLLS, sidecar={"network_mode": "service:api"})
+    assert services.obstacle_to_rolling(own, "api", has_data=False).startswith("shares")
+
+
+def test_a_wrong_value_of_a_label_is_refused():
+    with pytest.raises(Invalid, match="migration of service 'api' can't be 'first': write true or"):
+        services.migrations(config_of(api={"labels": {"plait.migration": "first"}}))
+
+
+def test_services_follow_their_dependencies():
+    config = config_of(a={"depends_on": {"b": {}}}, b={"depends_on": {"c": {}}}, c={}, d={})
+    assert (services.in_order(config, "abc"), services.needs(config, "a")) == (["c", "b", "a"], {"b", "c"})
+
+
+@pytest.mark.parametrize(
+    ("in_files", "in_last_files", "running", "stopped", "count"),
+    [
+        (1, None, 3, 0, 3),
+        (1, None, 1, 1, 1),
+        (3, 3, 2, 0, 2),
+        (3, 3, 2, 1, 3),
+        (2, 3, 3, 0, 2),
+        (2, 2, 0, 0, 2),
+    ],
+)
+def test_a_scale_that_was_set_by_hand_lasts_until_the_files_change_it(
+    in_files, in_last_files, running, stopped, count
+):
+    own = [container()] * running + [container("exited")] * stopped
+    assert services.replicas(in_files, in_last_files, own) == count
+
+
+@pytest.mark.parametrize(
+    ("site", "worked", "id", "is_to_blame"),
+    [
+        ("", True, "old", True),
+        ("", False, "new", True),
+        ("", False, "old", False),
+        ("a", True, "old", True),
+        ("a", False, "new", False),
+    ],
+)
+def test_a_release_is_not_rolled_back_for_what_was_down_before(site, worked, id, is_to_blame):
+    findings = [Finding(container(id=id), FAILS, "", site)]
+    assert services.is_to_blame(findings, [("api", site)] * worked, ["old"]) is is_to_blame
+
+
+def test_only_a_replaced_service_without_data_is_rolled_back():
+    old, new = container(), container(id="b", labels={"com.docker.compose.config-hash": "other"})
+    assert [services.has_replaced(own, [old], ["a"]) for own in ([old], [new], [old, new], [])] == [
+        False,
+        *[True] * 3,
+    ]
+    assert services.obstacle_to_rollback(has_data=True, has_former=True, is_to_blame=True) == "it has data"
+    assert services.obstacle_to_rollback(has_data=False, has_former=True, is_to_blame=True) == ""
+
+
+def test_a_mounted_file_has_changed_only_by_its_contents(tmp_path):
+    (file := tmp_path / "app.conf").write_text("one")
+    own = project([container(mounts=[file])], api=mounting(f"{file}:/absent:ro"))
+
+    def changes(noted):
+        return mounted_files.changes(own, own.own, noted, with_data=())
+
+    assert changes({}) == {"a": [str(file)]}
+    assert changes(mounted_files.runs(own, ["api"], {}, changes({}), with_data=())) == {"a": [str(file)]}
+    noted = mounted_files.runs(own, ["api"], {}, {}, with_data=())
+    file.write_text("one")
+    assert changes(noted) == {}
+    file.write_text("two")
+    os.utime(file, (1, 1))
+    assert changes(noted) == {"a": [str(file)]}
+
+
+def test_a_file_that_a_service_writes_and_a_folder_outside_the_project_are_not_watched(tmp_path):
+    (file := tmp_path / "log").write_text("one")
+    one = container(mounts=[file, tmp_path])
+    assert [m.source for m in mounted_files.watched(project([one], api={}), one)] == [str(file)]
+    assert not any(mounted_files.watched(project([one], api={}, writer=mounting(f"{tmp_path}:/logs")), one))
+
+
+def test_notes_are_private_and_a_damaged_file_counts_as_none(tmp_path: Path):
+    Notes(runs={"a": Run("now")}).write(file := tmp_path / "deployments/shop.json")
+    assert (Notes.read(file).runs, file.stat().st_mode & 0o777) == ({"a": Run("now")}, 0o600)
+    file.write_text("{")
+    assert Notes.read(file) == Notes()
+
+
+def test_the_label_for_no_data_is_not_offered_for_a_database():
+    own = project(db={})
+    assert offer(own, "db", ["/var/lib/postgresql/data"], before="copy it") == "copy it"
+    assert offer(own, "db", ["/var/lib/mysql", "/logs"]).endswith("'plait.no-data: /logs'")
