@@ -13,7 +13,7 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.agent.report import containers as reporting
-from plait.docker.containers.failures import QUOTE_S, STABLE_S
+from plait.docker.containers.failures import STABLE_S
 from plait.frontends.attachment_spec import AttachmentSpec
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
 from plait.frontends.engines.labels import ContainerSettings
@@ -194,7 +194,7 @@ def test_a_crash_loop_with_changing_exit_codes_writes_at_a_bounded_rate(labels):
                 change(docker, web, "start", restarts=restarts, started_at=now, finished_at=now)
                 await asyncio.sleep(0.5)
             await asyncio.sleep(WITHIN_S)
-            assert await revision(host) - before <= 60 / reporting.WAIT_S + 60 / QUOTE_S + 2
+            assert await revision(host) - before <= 60 / reporting.WAIT_S + 2
             record = (await listed(host))["web"]
             assert (record.is_failing, record.last_end.exit_code) == (True, 120)
             await asyncio.sleep(STABLE_S)
