@@ -74,6 +74,11 @@ def silent(servers):
     servers.plait("group", "delete", "silent")
 
 
+def remove_failed_runs(folder) -> None:
+    """Docker keeps them, and they are a problem."""
+    folder.engine.docker("container", "prune", "--force", "--filter=label=com.docker.job.id")
+
+
 def is_registered(folder) -> bool:
     """Compose calls a job running if Docker has it already."""
     (empty := folder.path.parent / "empty.yaml").write_text(
@@ -101,6 +106,7 @@ def test_a_job_reaches_other_hosts_and_runs_only_beside_its_data(servers, reques
     assert "paid" in h1.compose("run", "--rm", "-T", "dump")
     assert "cannot be run manually" in h2.compose("run", "--rm", "-T", "dump", code=1)
     assert "'dump' shares notes_rows with 'db'" in h2.move("--add", "dump", code=1)
+    remove_failed_runs(h2)
     servers.wait_until_well()
 
 
@@ -137,6 +143,7 @@ def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, scheduler
     h2.write({".env": "STATUS=3"})
     h2.move()
     h2.compose("run", "-T", "report", code=3)
+    remove_failed_runs(h2)
     servers.wait_until_well()
 
     h1.move("--undo")
