@@ -98,16 +98,15 @@ def container_problems(containers: Containers) -> list[Problem]:
         if record.project and containers.is_current(record) and (record.is_one_off or not record.application):
             name = f"{record.application}/{record.service}" if record.application else record.name
             fault = fault_kinds.CONTAINER_FAILING(
+                which=f"its hook or job {record.name!r}" if record.application else "it",
                 fails="keeps restarting" if runs(record) else "has failed",
                 reason=dated(record.last_end) if record.last_end or runs(record) else "it can't start",
                 container=shlex.quote(record.name),
                 host=record.host,
                 options=project_option(record.project),
             ).caused_by(causes.in_workload(record.project, name, record.host))
-            kind = "job" if record.application else "container"
-            problems[record.project, name, record.host] = fault.of(
-                kind, name, record.project, seen_by=record.host
-            )
+            problem = fault.of("container", name, record.project, seen_by=record.host)
+            problems[record.project, name, record.host] = problem
     return list(problems.values())
 
 

@@ -63,7 +63,7 @@ def test_a_crash_at_the_start_and_a_failing_check_are_named_on_another_host(lab,
         "error application-service-unhealthy shop:files@h2",
         "error container-failing mailer:h2",
     )
-    print(h1.plait("status", status=1))
+    print(h1.plait("status", status=3))
     assert ("(exit code 3, at " in crash, "(exit code 9, at " in alone) == (True, True)
     assert "no database is set" in by_remedy(h1, crash)
     assert "no relay" in by_remedy(h1, alone)
@@ -86,7 +86,7 @@ def test_a_kill_for_memory_and_a_slow_loop_are_named_also_after_the_agents_resta
     h2.docker("restart", "shop-parent-1")
     wanted.append("error container-failing slow:h2")
     assert "(exit code 9, at " in texts(h1, *wanted, timeout_s=180)[1]
-    print(h1.plait("status", status=1))
+    print(h1.plait("status", status=3))
     before = rows(h1)
     assert before["shop-parent-1"]["last_end"]["reason"].startswith("exit code 137, SIGKILL; earlier")
     lab.host("h2").kill_agent(signal.SIGTERM)
@@ -117,9 +117,9 @@ def test_a_failed_hook_is_a_problem_and_a_failed_job_until_a_run_succeeds(h1, h2
     h2.run("shop-api-pre_start-0", "web", *hook, command=fails)
     for name in ("run-1", "run-2"):
         h2.run(name, "web", *job, command=fails)
-    of_hook = "error container-failing shop-api-pre_start-0:h2"
+    of_hook = "error container-failing shop/api:h2"
     for text in texts(h1, of_hook, "error container-failing shop/dump:h2"):
         assert "has failed on h2 (exit code 2, at " in text
         assert "table is locked" in by_remedy(h1, text)
     h2.docker("run", "--rm", "--network=web", *job, IMAGE, "sh", "-c", "exit 0")
-    texts(h1, of_hook)
+    assert "'shop-api-pre_start-0'" in texts(h1, of_hook)[0]

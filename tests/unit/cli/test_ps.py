@@ -307,7 +307,8 @@ def test_a_failing_container_of_no_service_is_a_problem_once_all_hosts_are_upgra
     assert problems(plait) == {
         "mailer:h2": "container mailer: it keeps restarting on h2 (exit code 9, at 1970-01-01T00:01:00Z): "
         "see 'plait logs mailer@h2', or 'docker logs mailer' there, and fix or remove it",
-        "shop/dump:h2": "job shop/dump: it has failed on h2 (exit code 9, at 1970-01-01T00:01:00Z): "
+        "shop/dump:h2": "container shop/dump: its hook or job 'shop-dump-2' has failed on h2 "
+        "(exit code 9, at 1970-01-01T00:01:00Z): "
         "see 'plait logs shop-dump-2@h2', or 'docker logs shop-dump-2' there, and fix or remove it",
     }
     plait.put(upgraded("h2"))

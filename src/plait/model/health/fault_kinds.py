@@ -863,7 +863,7 @@ SERVICE_FAILED = _of_replica(
 )
 CONTAINER_FAILING = FaultKind(
     "container-failing",
-    "it {fails} on {host} ({reason})",
+    "{which} {fails} on {host} ({reason})",
     "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there, and fix or remove it",
     subject="{host}",
 )
