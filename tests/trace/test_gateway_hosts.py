@@ -9,6 +9,7 @@ from tests.trace.scenes.outside_scene import (
     FLOATING,
     GATEWAY_MAC,
     UPLINK,
+    VTEPS,
     A,
     B,
     C,
@@ -112,6 +113,48 @@ def test_returned_gateway_host_leaves_newer_connections_to_the_next_one(version:
     assert (by, ends_of(arrived(end, A))) == ("h1", ends_of(tcp(client, 80, address(A, version), 4000)))
     by, end = back.sent("h1", UPLINK, from_outside(OWN_MAC, tcp(client, 80, at, 4001)))
     assert (by, type(end)) == ("h2", Dropped)
+
+
+def four_hosts(**orders: tuple[str, ...]) -> Hosts:
+    """Return hosts that all see each other, each with its own list of the gateway hosts."""
+    vteps = VTEPS | {"h3": "172.16.0.3", "h4": "172.16.0.4"}
+
+    def changes(host: str) -> tuple[Change, ...]:
+        others = tuple(name for name in vteps if name != host)
+        ports = tuple((name, WATCHED + 2 * at, WATCHED + 2 * at + 1) for at, name in enumerate(others))
+        return (
+            router(*orders.get(host, orders["h1"])),
+            *(Change(LiveHost, name, LiveHost(name=name, vtep=vtep)) for name, vtep in vteps.items()),
+            Change(PeerPorts, "", PeerPorts(ports)),
+            Change(PeerStates, "", PeerStates(others, True)),
+        )
+
+    return Hosts({host: changes(host) for host in vteps}, vteps)
+
+
+@both
+def test_a_reply_finds_its_connection_on_any_of_four_gateway_hosts(version: int) -> None:
+    client, own, order = of(version, CLIENT), address(A, version), ("h1", "h2", "h3", "h4")
+    now = four_hosts(h1=order)
+    for port, former in enumerate(order, 4000):
+        before = four_hosts(h1=(former,))
+        before.trackers = now.trackers
+        assert before.sent("h1", 1, from_inside(A, tcp(own, port, client, 80)))[0] == former
+        for receiver in order:
+            reply = from_outside(OWN_MAC, tcp(client, 80, of(version, OWN), port))
+            assert ends_of(arrived(now.sent(receiver, UPLINK, reply)[1], A)) == ends_of(
+                tcp(client, 80, own, port)
+            )
+
+
+def test_a_packet_without_a_connection_does_not_circle_among_gateway_hosts() -> None:
+    order = ("h1", "h2", "h3")
+    unknown = from_outside(OWN_MAC, tcp(of(4, CLIENT), 80, of(4, OWN), 4000))
+    last, end = four_hosts(h1=order).sent("h1", UPLINK, unknown)
+    assert (last, type(end)) == ("h3", Dropped)
+    _, expired = four_hosts(h1=order, h3=("h1", "h3", "h2")).sent("h1", UPLINK, unknown)
+    assert isinstance(expired, Punted)
+    assert expired.packet.fields["nw_ttl"] == 1
 
 
 @both

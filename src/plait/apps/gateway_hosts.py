@@ -10,8 +10,8 @@ On every gateway host, active or standby
     EXIT            SNAT in the router's zone, except for a routed source --> LEAVE
     ENTER           to the router's address --> ENTER_FIT: conntrack reverses SNAT, in the same zone
     ENTER_BACKEND   to an inside address --> by the router's routes (`gateway_routes.py`)
-                    without a connection on this host --> the first other live gateway host, whose EXIT looks
-                    the connection up once more
+                    without a connection on this host --> each other live gateway host in turn, whose EXIT
+                    looks the connection up
 On the active gateway host, which is the first live one
     RESOLVE         ARP or ND for the router's external address --> ANSWER
 
@@ -20,7 +20,7 @@ and its packets show the external network where the router's MAC is. A connectio
 keep its source port. One step of SNAT is enough, because addresses behind one router are unique.
 
 A returning gateway host attracts the ingress again, but has no conntrack entries for connections that began
-in its absence, so it forwards their packets to its peer.
+in its absence, so it forwards their packets to its peers.
 """
 
 from collections.abc import Container, Iterator, Sequence
@@ -64,6 +64,7 @@ from plait.wire.openflow.oxm import Value, match
 _SNAT_GROUPS = {4: 0x80000000, 6: 0x81000000}
 _HANDOFF_GROUPS = {4: 0x82000000, 6: 0x83000000}
 _ROUTED_GROUPS = {4: 0x84000000, 6: 0x85000000}
+_ONWARD_GROUPS = {4: 0x88000000, 6: 0x89000000}
 """The bases, by IP version, of the OpenFlow ids of the fast-failover groups that choose a gateway host.
 
 A router's group id is the base plus its VNI. The ids of multicast groups are lower.
@@ -343,28 +344,33 @@ def _peer_handoff_flows(
     version: int,
     to_router: dict[str, Value],
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and the group that pass replies unknown to the local conntrack to another gateway host.
+    """Yield the flows and groups that pass replies unknown to the local conntrack to the other gateway hosts.
 
-    After a failover, the other host may still have the connection. `to_router` holds the match fields for the
-    router's external address. A packet that still has this destination in ENTER_BACKEND has no connection
-    here, and is tunnelled to the first other live gateway host. That host's EXIT looks it up in conntrack
-    once more, and never passes it on again.
+    After a failover or a change of their order, any of them may have the connection. `to_router` holds the
+    match fields for the router's external address. A packet that still has this destination in ENTER_BACKEND
+    has no connection here. If it is from the uplink, it goes to the first other live host of the configured
+    list. If it is from a tunnel, it goes to the next live one after this host, and the last one drops it.
     """
-    zone = lens.shared_zone(f"router/{router.id}")
-    peers = [peer for peer in gateway.hosts if peer != lens.here_is()]
-    buckets = [
-        peer_bucket
-        for peer in peers
-        if (peer_bucket := tunnel_bucket(lens, external, peer, external.vni)) is not None
-    ]
+    zone, local_host = lens.shared_zone(f"router/{router.id}"), lens.here_is()
+    buckets = {
+        host: peer_bucket
+        for host in gateway.hosts
+        if host != local_host and (peer_bucket := tunnel_bucket(lens, external, host, external.vni))
+    }
     if zone is None or not buckets:
         return
-    group_id = _HANDOFF_GROUPS[version] | router.vni
-    yield Group(group_id, GroupType.FAST_FAILOVER, b"".join(buckets))
-    # After conntrack, only a packet without a connection still has the router's address as its destination.
-    # A packet from a tunnel is not handed over again.
-    no_connection = match(**to_router, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0))
-    yield EnterBackendTable.GATEWAY_HANDOFF.flow(no_connection, apply(group(group_id)))
+    later_hosts = gateway.hosts[gateway.hosts.index(local_host) + 1 :]
+    # Hosts have different lists for a moment while the list changes, and then only the TTL ends a circle.
+    for is_tunnelled, group_base, hosts, count_hop in (
+        (False, _HANDOFF_GROUPS[version], gateway.hosts, b""),
+        (True, _ONWARD_GROUPS[version], later_hosts, dec_ttl()),
+    ):
+        if to_hosts := b"".join(buckets.get(host, b"") for host in hosts):
+            yield Group(group_base | router.vni, GroupType.FAST_FAILOVER, to_hosts)
+            no_connection = match(**to_router, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(is_tunnelled))
+            yield EnterBackendTable.GATEWAY_HANDOFF.flow(
+                no_connection, apply(count_hop, group(group_base | router.vni))
+            )
     # Clear the input port, because the packet may have to return by the tunnel that it came from.
     set_router = ROUTER.set(router.vni) + set_field("in_port", HAIRPIN_IN_PORT)
     reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)

@@ -79,13 +79,10 @@ def of(version: int, both: tuple[str, str]) -> str:
 
 def _external(host: str) -> list[Change]:
     changes = [Change(Uplinks, "", Uplinks((("wan", UPLINK),)))]
-    exit = HostSnatAddresses(
-        host=host,
-        network="wan",
-        mac=EXIT_MAC[host],
-        addresses=tuple(FixedAddress(f"wan{v}", of(v, EXITS[host])) for v in (4, 6)),
-    )
-    changes.append(Change(HostSnatAddresses, exit.id, exit))
+    if host in EXITS:
+        addresses = tuple(FixedAddress(f"wan{v}", of(v, EXITS[host])) for v in (4, 6))
+        exit = HostSnatAddresses(host=host, network="wan", mac=EXIT_MAC[host], addresses=addresses)
+        changes.append(Change(HostSnatAddresses, exit.id, exit))
     for version in (4, 6):
         floating = FloatingAddress(
             id=f"f{version}",
@@ -179,24 +176,25 @@ def switch_of(compiler: Compiler) -> Switch:
 class Hosts:
     """Both switches, and what each remembers. `more` happened at a host since."""
 
-    def __init__(self, more: Mapping[str, tuple[Change, ...]] = {}) -> None:
+    def __init__(self, more: Mapping[str, tuple[Change, ...]] = {}, vteps: Mapping[str, str] = VTEPS) -> None:
+        self.vteps = vteps
         self.switches = {
             host: switch_of(compile_all(view_of(host, *more[host])) if host in more else compiled(host))
-            for host in VTEPS
+            for host in vteps
         }
-        self.trackers = {host: Tracker() for host in VTEPS}
+        self.trackers = {host: Tracker() for host in vteps}
 
     def sent(self, host: str, ofport: int, packet: Packet) -> tuple[str, End]:
         """Where a packet ends that comes in by a port of a host; tunnels are followed."""
         trace = self.switches[host].trace(packet, ofport, tracker=self.trackers[host])
         end = the_end(trace)
         while isinstance(end, Sent):
-            near, host = host, next(name for name, vtep in VTEPS.items() if _number(vtep) == end.vtep)
+            near, host = host, next(name for name, vtep in self.vteps.items() if _number(vtep) == end.vtep)
             trace = self.switches[host].trace(
                 end.packet,
                 end.ofport,
                 tun_id=end.tun_id,
-                tun_src=_number(VTEPS[near]),
+                tun_src=_number(self.vteps[near]),
                 tracker=self.trackers[host],
             )
             end = the_end(trace)

@@ -3,7 +3,7 @@
     SNAT addresses, floating IPs of own endpoints, own endpoints' addresses on physical networks and those
     that are routed as they are, and the addresses and floating IPs of routers whose first living gateway
     host this is
-        --> new here, and not withheld --> gratuitous ARP, unsolicited advertisement; once more a second later
+        --> new here, and not withheld --> gratuitous ARP, unsolicited advertisement; then repeated
 
 Physical switches and routers send packets to the place where they saw an address last. Without the
 announcement, packets for an endpoint that has moved would go to its old host until they ask again.
@@ -12,7 +12,7 @@ Source: RFC 5227, section 3; RFC 4861, section 7.2.6.
 
 import asyncio
 import heapq
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from time import monotonic
 from typing import NamedTuple
 
@@ -35,9 +35,11 @@ from plait.runtime.tasks import wait_at_most
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
 
-TIMES = 2
-"""RFC 5227, section 1.1: ANNOUNCE_NUM."""
-PAUSE_S = 1.0
+DELAYS_S = (0.0, 1.0)
+"""When an address is announced. RFC 5227, section 1.1, asks for two announcements."""
+FAILOVER_DELAYS_S = (*DELAYS_S, 2.0, 4.0, 8.0)
+"""The same for an address that gateway hosts can serve. A standby also sends with its MAC until all BFD
+sessions with the active host are up, and a switch may have seen that frame last."""
 PORTION = 16
 """Owners checked, or frames sent, in one turn."""
 
@@ -68,16 +70,14 @@ class UplinkAnnouncements(Part):
         self._here: dict[Key, frozenset[AddressBinding]] = {}
         self._readers: Readers[Key] = Readers()
         self._dirty: dict[Key, None] = {}
-        self._due: list[tuple[float, int, AddressBinding]] = []
+        self._due: list[tuple[float, AddressBinding]] = []
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty)
 
-    def announce(self, network: str, address: str, mac: str) -> None:
-        """Announce that `mac` has the address, now and once more, unless that has changed by then."""
-        for round_ in range(TIMES):
-            heapq.heappush(
-                self._due, (self._clock() + round_ * PAUSE_S, round_, AddressBinding(network, address, mac))
-            )
+    def announce(self, network: str, address: str, mac: str, delays_s: Iterable[float] = DELAYS_S) -> None:
+        """Announce that `mac` has the address after each of the delays, unless that has changed by then."""
+        for delay_s in delays_s:
+            heapq.heappush(self._due, (self._clock() + delay_s, AddressBinding(network, address, mac)))
         self._wake.set()
 
     async def run(self) -> None:
@@ -114,7 +114,9 @@ class UplinkAnnouncements(Part):
             before = self._here.get(owner, frozenset())
             after = self._bindings_of(owner)
             for binding in sorted(after - before):
-                self.announce(*binding)
+                self.announce(
+                    *binding, FAILOVER_DELAYS_S if owner.kind in ("router", "floating") else DELAYS_S
+                )
             if after:
                 self._here[owner] = after
             else:
@@ -134,7 +136,7 @@ class UplinkAnnouncements(Part):
     async def _send_due(self) -> None:
         count = 0
         while self._due and self._due[0][0] <= self._clock():
-            _, _, binding = heapq.heappop(self._due)
+            _, binding = heapq.heappop(self._due)
             uplink = uplink_to(self._engine.view, binding.network)
             if uplink is not None and any(binding in bindings for bindings in self._here.values()):
                 frame = encode_announcement(Announcement(binding.mac, binding.address))

@@ -187,8 +187,8 @@ class EnterBackendTable(TableDeclaration, table=Table.ENTER_BACKEND):
     """A request that is still in fragments goes to the agent, which writes its port into LINK and resubmits
     it to ENTER."""
     GATEWAY_HANDOFF = Priority(60)
-    """On a gateway host, a packet to the router's address that has no connection and is not from a tunnel
-    goes to the first other live gateway host, which may have it."""
+    """On a gateway host, a packet to the router's address that has no connection goes to another live
+    gateway host, which may have it: from an uplink to the first one, and from a tunnel to the next one."""
     UNKNOWN_ERROR = Priority(50)
     """An ICMP error without a connection may concern a published port of another host's endpoint, and goes to
     the agent."""

@@ -13,6 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted, Punts
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, sender_without_address
+from plait.agent.switch.peers import SLOW_INTERVAL_S, STARTS_WITHIN_INTERVALS
 from plait.flows.punt import Punt
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.routing.external import FloatingAddress, HostSnatAddresses, RouterGateway, V6Egress
@@ -191,6 +192,21 @@ async def test_a_routers_addresses_are_announced_when_no_gateway_host_before_thi
         await announced(switch, set())
         engine.change([Change(PeerStates, "", PeerStates())])
         await announced(switch, of_router)
+
+
+async def test_a_routers_address_is_announced_again_after_bfd_sessions_have_had_time_to_start() -> None:
+    own, mac = FixedAddress(EXIT.addresses[0].subnet, "203.0.113.99"), "02:00:00:00:0a:01"
+    gateway = RouterGateway(network="ext", hosts=("h1", "h0"), addresses=(own,), mac=mac)
+    switch, clock = Switch(), Clock()
+    engine = opened(Change(Router, "r", Router(id="r", name="r", vni=5001, gateway=gateway)))
+    announcements = UplinkAnnouncements(engine, switch.put_out, clock=clock)
+    async with running(announcements.run()):
+        await announced(switch, {announcement(mac, own.address)})
+        for passed_s in (1, 1, 2, 4):
+            clock.now += passed_s
+            announcements.announce("ext", "203.0.113.98", mac)  # It wakes the loop.
+            await announced(switch, {announcement(mac, own.address)})
+    assert clock.now - Clock().now > STARTS_WITHIN_INTERVALS * SLOW_INTERVAL_S
 
 
 def packet(version: int = 4, *, source: str | None = None) -> bytes:
