@@ -246,8 +246,17 @@ def test_all_fragments_of_a_ping_come_back(version: int) -> None:
     for fragment in (1, 3):
         # Open vSwitch takes 44 for the protocol of later fragments of IPv6.
         proto = 44 if version == V6 and fragment == 3 else packet.fields["ip_proto"]
-        (end,) = send(A, changed(packet, ip_frag=fragment, ip_proto=proto)).ends
+        released = changed(packet, ip_frag=fragment, ip_proto=proto, ct_nw_proto=packet.fields["ip_proto"])
+        trace = send(A, released)
+        (end,) = trace.ends
         assert isinstance(end, Answered)
+        assert bool(trace.tracked) == (version == V6)
+
+
+def test_a_later_fragment_of_an_ipv6_datagram_does_not_come_back() -> None:
+    fragment = changed(ping(A, gateway("web", V6)), ip_frag=3, ip_proto=44, ct_nw_proto=17)
+    (end,) = send(A, fragment).ends
+    assert not isinstance(end, Answered)
 
 
 @both

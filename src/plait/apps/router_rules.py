@@ -34,6 +34,7 @@ from plait.wire.internet import (
     ETH_IPV6,
     ETHERNET_HEADER_BYTES,
     PROTO_FRAGMENT,
+    PROTO_ICMPV6,
 )
 from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES
 from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, resubmit, set_field
@@ -163,8 +164,11 @@ def _echo_reply_flows(version: int) -> Iterator[Flow]:
     yield LargeEchoTable.PING.flow(match(**icmp), send_reply)
     yield LargeEchoTable.OVERSIZE.flow(match(**icmp, **OVERSIZE.is_(1)), to_agent(Punt.LARGE_ECHO))
     # A later fragment has no ICMP type to change, so only its addresses are swapped. In IPv6, Open vSwitch
-    # does not even see its protocol, because its next header is the fragment header.
-    later_fragment = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
+    # does not even see its protocol, so conntrack has to take that from the first fragment.
+    later_fragment = icmp | LATER_FRAGMENT
+    if version == 6:
+        is_valid = (State.TRACKED, State.TRACKED | State.INVALID)
+        later_fragment |= {"ip_proto": PROTO_FRAGMENT, "ct_state": is_valid, "ct_nw_proto": PROTO_ICMPV6}
     yield LocalTable.LATER_FRAGMENT.flow(match(**later_fragment), apply(*swap_addresses, output(IN_PORT)))
     yield LocalTable.OTHER_ICMP.flow(match(**icmp), b"")
     # A hairpinned request has no input port, so its reply goes to OUTSIDE, like any outgoing packet.

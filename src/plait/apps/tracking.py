@@ -47,6 +47,7 @@ from plait.flows.tables.switching import L2Table
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
+from plait.wire.internet import ETH_IPV6
 from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructions, resubmit
 from plait.wire.openflow.oxm import Value, match
 
@@ -140,6 +141,9 @@ def _reassembly_flows() -> Iterator[Flow]:
         # This priority is below those for a backend's replies, which pass conntrack anyway.
         reassemble = apply(ct(zone=ZONE_OF_NAT, table=Table.DELIVER))
         yield RestoreTable.REASSEMBLE.flow(match(**needs_reassembly), reassemble)
+    yield LocalTable.UNTRACKED_FRAGMENT.flow(
+        match(eth_type=ETH_IPV6, **FRAGMENT, **_UNTRACKED), apply(ct(zone=ZONE_OF_NAT, table=Table.LOCAL))
+    )
 
 
 class PortFilter(NamedTuple):

@@ -1,6 +1,7 @@
 """Between subnets: straight from host to host, one hop, and the gateway answers wherever one is."""
 
 import re
+import socket
 from ipaddress import ip_address
 
 import pytest
@@ -11,6 +12,7 @@ from tests.support.traffic.tunnelled import carried
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.alias import SERVICES_MAC
 from plait.intent import Intent
+from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
@@ -46,6 +48,17 @@ def test_the_gateway_answers_pings_on_every_host_at_each_of_its_addresses(
             assert end.ping(gateway, count=20, interval_s=0.005).lost == 0
             # In fragments, there and back.
             end.exec("ping", "-c", "2", "-i", "0.1", "-W", "2", "-s", "4000", gateway)
+
+
+def test_the_gateway_returns_no_fragment_of_a_datagram(ends: list[Endpoint]) -> None:
+    def received_fragments() -> str:
+        return re.findall(r"Ip6ReasmReqds\s+(\d+)", ends[0].exec("cat", "/proc/net/snmp6"))[0]
+
+    before, gateway = received_fragments(), gateways(1)[1]
+    with netns.inside(ends[0].namespace, lambda: socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)) as sender:
+        sender.sendto(bytes(4000), (gateway, 9))
+    assert ends[0].ping(gateway, count=3).lost == 0
+    assert received_fragments() == before
 
 
 def test_the_gateway_answers_at_its_link_local_address_and_says_that_it_is_a_router(

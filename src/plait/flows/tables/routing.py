@@ -111,7 +111,7 @@ class LocalTable(TableDeclaration, table=Table.LOCAL):
     Pings are answered, and all ports are closed.
     """
 
-    matches = f"reg2 ct_state icmpv4_type icmpv6_type in_port ip_frag {PROTOCOL}"
+    matches = f"reg2 ct_nw_proto ct_state icmpv4_type icmpv6_type in_port ip_frag {PROTOCOL}"
     next_tables = (Table.LARGE_ECHO,)
     returns = (
         Return(
@@ -128,14 +128,17 @@ class LocalTable(TableDeclaration, table=Table.LOCAL):
     REASSEMBLE = Priority(64000)
     """A fragment with NEEDS_REASSEMBLY waits in conntrack for its whole datagram, and passes this table
     again."""
+    UNTRACKED_FRAGMENT = Priority(130)
+    """An IPv6 fragment that has not passed conntrack waits there too, because only the first fragment shows
+    the switch whether the datagram is a ping."""
     HAIRPIN_LATER_FRAGMENT = Priority(120)
     """As `LATER_FRAGMENT`, but a fragment that OUTSIDE has turned back has no input port, and goes to
     OUTSIDE."""
     HAIRPIN_PING = Priority(115)
     """A ping that OUTSIDE has turned back has no input port, so its reply goes to OUTSIDE."""
     LATER_FRAGMENT = Priority(110)
-    """A later fragment of ICMPv4, or any later IPv6 fragment, is taken for part of a ping: it gets its
-    addresses swapped, and leaves by the input port."""
+    """A later fragment of ICMP is taken for part of a ping: it gets its addresses swapped, and leaves by the
+    input port."""
     TRACKED_PING = Priority(105)
     """A ping that has passed conntrack, which may have reassembled it, has its size checked and goes to
     LARGE_ECHO."""
