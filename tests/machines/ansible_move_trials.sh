@@ -36,7 +36,7 @@ has_acknowledged() { [ "$(acknowledged)" -gt "$1" ]; }
 files_of_ledger() { # $1: host
     on "$1" <<'END'
 cd /srv/ledger
-find files key.bin -printf '%p %y %U:%G %m %T@ %n %l\n' | sort
+find files key.bin /srv/bound /var/lib/docker/volumes/outer/_data -printf '%p %y %U:%G %m %T@ %n %l\n' | sort
 cat key.bin files/ballast | cksum
 python3 -c 'import os; print(os.getxattr("files/a b", "user.note"), os.getxattr("files", "user.note"), os.stat("files/sparse").st_blocks < 100)'
 END
@@ -59,7 +59,7 @@ the_ledger_is_deployed() {
     build: db
     restart: always
     environment: {POSTGRES_USER: ledger, POSTGRES_PASSWORD: Secret-of-ledger}
-    volumes: ["rows:/var/lib/postgresql/data", "./files:/files", "./key.bin:/key"]
+    volumes: ["rows:/var/lib/postgresql/data", "./files:/files", "./key.bin:/key", "bound:/bound", "outer:/outer"]
   viewer: {image: nginx, restart: always, stop_signal: SIGKILL, volumes: ["./files:/files:ro"]}
   writer:
     image: shop-base
@@ -70,7 +70,10 @@ the_ledger_is_deployed() {
     environment: {PGPASSWORD: Secret-of-ledger}
     labels: {plait.no-data: /notes}
     volumes: ["./writer.py:/writer.py:ro", "/var/tmp/ledger:/notes"]
-volumes: {rows: {}}' >"$ledger/compose.yaml"
+volumes:
+  rows: {}
+  bound: {driver_opts: {type: none, o: bind, device: /srv/bound}}
+  outer: {external: true}' >"$ledger/compose.yaml"
     printf '%s\n' 'FROM postgres:15' 'STOPSIGNAL SIGINT' "COPY rows.sql /docker-entrypoint-initdb.d/" "COPY rows.sql /$run" >"$ledger/db/Dockerfile"
     echo 'CREATE TABLE rows (id bigint);' >"$ledger/db/rows.sql"
     cat >"$ledger/writer.py" <<'END'
@@ -88,7 +91,8 @@ while True:
         time.sleep(0.2)
 END
     on h1 <<'END'
-mkdir -p /srv/ledger/files/empty; cd /srv/ledger
+mkdir -p /srv/ledger/files/empty /srv/bound; cd /srv/ledger
+docker volume create outer; echo text | tee /srv/bound/note /var/lib/docker/volumes/outer/_data/note
 head -c 60M /dev/urandom >files/ballast; head -c 99 /dev/urandom >key.bin; truncate -s 1G files/sparse
 echo text >"files/a b"; ln "files/a b" files/hard; ln -s /nowhere files/link
 python3 -c 'import os; os.setxattr("files/a b", "user.note", b"one"); os.setxattr("files", "user.note", b"two")'
@@ -116,11 +120,14 @@ a_wrong_move_stops_nothing() {
     place_ledger h2
     keeps "$hosts" play_ledger 0 --check
     has_said 'would move db, viewer from h1 to h2, with '
+    keeps_running play_ledger 2
+    has_said "the external volume 'outer' is missing"
+    on h2 <<<'docker image inspect ledger-db >/dev/null; docker volume create outer'
     place_ledger h2 db
     sed -i 's/viewer: h2/viewer: h1/' "$laptop/ledger.yml"
     keeps_running play_ledger 2
     has_said "service 'viewer' shares ./files with 'db'"
-    on h2 <<<'docker image inspect ledger-db >/dev/null; mkdir -p /srv/ledger/files; mount -t tmpfs -o size=10M small /srv/ledger/files'
+    on h2 <<<'mkdir -p /srv/ledger/files; mount -t tmpfs -o size=10M small /srv/ledger/files'
     place_ledger h2
     keeps_running play_ledger 2
     has_said '/srv/ledger/files on h2 has only 10.5 MB free'
@@ -176,7 +183,10 @@ a_killed_move_continues() {
     interrupt_ledger 137 is_down -- kill_playbook
     interrupt_ledger 137 is_receiving h2 -- kill_playbook
     is_down || fail "a database runs"
-    play_ledger 0
+    say "sudo asks for a password on h1, and not on h2"
+    on h1 <<<'echo admin:trial | chpasswd; sed -i s/NOPASSWD:/PASSWD:/ /etc/sudoers.d/admin'
+    play_ledger 0 '-e ansible_become_password=trial'
+    on h1 <<<'sed -i s/PASSWD:/NOPASSWD:/ /etc/sudoers.d/admin'
     grep '^moved db, viewer from h1 to h2, with a downtime of [0-9]* s; h1 keeps its former copy' "$place/output"
     has_all_rows h2
     [ -s "$place/h1$ledger_volume/PG_VERSION" ] || fail "the former copy is gone"

@@ -115,7 +115,8 @@ class Steps:
         if not row["host_path"] or row["kind"] == "no-data" or row["is_remote"]:
             return row | {"type": ""}
         path = Path(row["host_path"]).resolve()
-        row |= {"host_path": str(path), **data_folders.facts(path), **self._space(str(path))}
+        row |= data_folders.facts(path) if row["kind"] == "data" else {"type": ""}
+        row |= {"host_path": str(path), **self._space(str(path))}
         is_systems = self.folder.resolve().is_relative_to(path) or (
             data_folders.entries(path) and host.output_of(self.module, "dpkg-query", "--search", str(path))
         )

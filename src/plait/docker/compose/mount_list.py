@@ -70,7 +70,7 @@ def measured_mounts(
         for path, one in sorted(own.items()):
             location, left = locations[path], recorded[path].contents if path in recorded else None
             volume = "" if location.startswith("/") else location
-            files = (project.contents(location) if one.kind != "no-data" else None) or DataContents()
+            files = (project.contents(location) if one.kind == "data" else None) or DataContents()
             holders = cluster.stored.volume_named(volume_name(name, DataMount(path=path, source=one.source)))
             yield one._asdict() | {
                 "volume": volume,
