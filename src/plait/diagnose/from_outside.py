@@ -39,6 +39,7 @@ from plait.model.checks import Invalid
 from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
 from plait.model.health import fault_kinds
+from plait.model.health.fault_kinds import START_HOST
 from plait.model.routing.external import AT_FLOATING, FloatingAddress, Publication
 from plait.model.routing.host_uplink import PROXY, Listener, addresses_of, is_host_uplink, version_of
 from plait.model.routing.routers import Router
@@ -210,7 +211,7 @@ class _IngressCheck:
         entering.host, entering.owner_text = host, f"the address of host {host!r}"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if host not in self._stored.hosts:
-            return f"host {host!r} is not alive: start its agent"
+            return f"host {host!r} is not alive: {START_HOST}"
         if entering.protocol is Protocol.ICMP:
             return ""
         remedy = f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'"

@@ -40,6 +40,7 @@ from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
+from plait.model.health.fault_kinds import START_HOST
 from plait.model.messages import first_of
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
@@ -398,7 +399,7 @@ class _FromOutside(Tracing):
         here = self._stored.hosts.get(host)
         segment = None if external is None or here is None else external.segment_at(here.uplinks)
         if segment is None:
-            return entering.reason or f"host {host!r} is not alive: start its agent"
+            return entering.reason or f"host {host!r} is not alive: {START_HOST}"
         if here is not None and entering.address in here.addresses:  # The switch never sees it.
             self._verdict.is_delivered = not entering.reason
             return entering.reason

@@ -10,6 +10,8 @@ from tests.support.tiers import sized
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.why import Question, why, why_from_outside
 from plait.model.security.policy import Protocol
+from plait.store import keys
+from plait.store.api import Delete
 from plait.store.open import open_store
 
 from .living import port_of, say_up
@@ -55,6 +57,14 @@ def test_clients_outside_are_prefixes_with_exceptions(world) -> None:
         == "0.0.0.0/0 203.0.113.101 (all hosts) tcp 81 servers/web 0.0.0.0/1"
     )
     assert "outside" not in lines(world, "who d --port 81")
+
+
+def test_the_address_of_a_dead_host_is_no_entrance(world) -> None:
+    lines(world, "rule add servers --name web --protocol tcp --port 8080 --family 4")
+    lines(world, "publish --service shop 81:80 --network wan")
+    assert "(all hosts)" in lines(world, "who d --port 8080")[-1]
+    world.put(Delete(keys.host("h1")))
+    assert "203.0.113.102 tcp 81" in lines(world, "who d --port 8080")[-1]
 
 
 def test_ports_that_are_not_up_are_accounted_for(world) -> None:

@@ -147,7 +147,7 @@ async def _ingress_paths(store: Store, stored: Stored, port: Port) -> AsyncItera
     )
     uplink = await find_host_uplink(store) if published else None
     uplinks = () if uplink is None else (uplink.id,)
-    living = await screened.live_hosts(store) if uplinks else []
+    living = await screened.live_hosts(store) if published else []
     for publication in sorted(published, key=lambda publication: (publication.number, publication.protocol)):
         if publication.floating is not None:
             shared = (await store.get([keys.floating(publication.floating)])).items
@@ -163,6 +163,7 @@ async def _ingress_paths(store: Store, stored: Stored, port: Port) -> AsyncItera
                 one
                 for one in snat_records
                 if one.network == publication.network and publication.host in (None, one.host)
+                if any(host.name == one.host for host in living)
             )
             addresses = sorted(fixed.address for one in there for fixed in one.addresses)
         for family in _EVERYBODY:

@@ -6,6 +6,7 @@ from typing import Literal
 from plait.intent.lookup import names
 from plait.model.compose.applications import project_option
 from plait.model.entities import LiveHost, Port, PortState, PortStatus
+from plait.model.health.fault_kinds import START_HOST
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Reader, Store
 from plait.store.reads import read_all, read_objects, readable, reported
@@ -63,7 +64,7 @@ def not_ready(port: Port, hosts: Mapping[str, LiveHost], status: PortStatus | No
     is_renamed = port.container_name not in (None, port.name)
     called = f"container {port.container_name!r}" if is_renamed else f"port {port.name!r}"
     if port.host not in hosts:
-        return f"host {port.host!r} of {called} is not alive: start its agent"
+        return f"host {port.host!r} of {called} is not alive: {START_HOST}"
     if status is None or status.sequence != port.sequence:
         return f"{called} is not up: its host {port.host!r} has not reported it yet"
     if status.state is not PortState.UP:

@@ -12,6 +12,7 @@ from plait.intent.errors import NotUp
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port, PortState, PortStatus
+from plait.model.health.fault_kinds import START_HOST
 from plait.store import keys
 from plait.store.api import Compacted, Store
 
@@ -116,7 +117,7 @@ async def _what_is_missing(store: Store, port: Port, count: int, timeout_s: floa
     if now.sequence != port.sequence:
         return NotUp(problem, f"it was moved to host {now.host!r} meanwhile")
     if keys.host(port.host) not in found:
-        return NotUp(problem, f"host {port.host!r} is not alive; start its agent")
+        return NotUp(problem, f"host {port.host!r} is not alive; {START_HOST}")
     if keys.health(port.host) not in found:
         return NotUp(problem, f"the agent of host {port.host!r} is stopped; start it")
     if status_key in found:

@@ -7,6 +7,8 @@ from plait.model.health.faults import FaultKind
 _warning = partial(FaultKind, is_warning=True)
 _notice = partial(FaultKind, is_warning=True, is_notice=True)
 IN_BRACKETS, WITHOUT_REMEDY = "{text} ({remedy})", "{text}"
+START_HOST = "start the host, and its agent or its controller"
+"""The remedy where it is not known whether a dead host has an agent."""
 HOST_FAILURES = ("host-unreachable", "host-dead", "agent-down")
 
 # -- the cluster
@@ -173,6 +175,15 @@ MORE_FAULTS = _warning(
 )
 MORE_NOTICES = _notice(
     "more-notices", "it has {count} more notices than its report can hold", "end the others to see them"
+)
+HELPER_REPLACED = _notice(
+    "helper-replaced",
+    "{helper} hung, and was killed at {at} UTC to be replaced",
+    "if that repeats, see the host's log; this notice ends after an hour",
+    subject="{helper}",
+)
+HELPER_HANGS = FaultKind(
+    "helper-hangs", "{helper} hangs, and can't be killed ({reason})", "kill process {pid}", subject="{helper}"
 )
 REFUSED_RECORD = FaultKind(
     "record-refused",
