@@ -7,6 +7,7 @@ import pytest
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free, serving
 from tests.lab.https.stage import Stage
+from tests.support.hangs import asleep, assert_replaced, stopped
 
 from plait.lab import netns
 from plait.lab.image import PAGE
@@ -127,3 +128,15 @@ async def test_caddy_logs_no_poll_of_its_configuration(stage: Stage) -> None:
     (socket,) = proxy.folder.glob("*.sock")
     await whole(listen(socket, "GET", "/config/", b""), "/config/")
     assert '"/config/"' not in proxy.log.read_text()
+
+
+@pytest.mark.parametrize("hanging", [asleep, stopped])
+def test_a_caddy_that_hangs_is_killed_for_systemd_to_restart(lab, stage: Stage, name: str, hanging) -> None:
+    proxy, process = stage.proxies["h1"], lab.journal.process("caddy-h1").id
+    with hanging([process]):
+        if hanging is stopped:
+            lab.host("h1").kill_agent()
+            lab.host("h1").start_agent(docker=True, dns_upstreams=FAR_V4)
+        assert_replaced(lab, lab.host("h1"), {"the proxy's Caddy": process})
+    proxy.start()
+    assert stage.browser.soon(name, stage.h1) == PAGE.decode()

@@ -5,10 +5,12 @@ import signal
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.mesh.rotating import lossless, rotate
+from tests.support.hangs import assert_replaced, stopped
 
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.model.underlay.mesh import FIRST_RELAY_PORT
 
 pytestmark = pytest.mark.slow
 
@@ -37,3 +39,15 @@ def _relay_of(lab: Lab, host: str) -> dict[str, str]:
     """Return the relay to each other host; "" for none."""
     health = lab.frontend.run(lambda intent: intent.hosts.get(host)).health
     return {each.host: each.relay for each in health.contacts} if health is not None else {}
+
+
+def test_a_relay_that_hangs_is_replaced() -> None:
+    with Lab.up(lab_name(), hosts=3, hidden=2, are_nat_ports_random=True) as lab:
+        lab.start_agents()
+        lab.network("blue", "10.0.0.0/24")
+        one, two = (lab.endpoint(f"on-{name}", network="blue", host=name) for name in ("h2", "h3"))
+        wait_until(lambda: one.reaches(two.v4), "a relay is found", timeout_s=90)
+        (relay,) = lab.journal.relays("h1")
+        with stopped([relay]):
+            helpers = {f"the mesh's relay at port {FIRST_RELAY_PORT}": relay}
+            assert_replaced(lab, lab.host("h1"), helpers, lambda: one.reaches(two.v4))

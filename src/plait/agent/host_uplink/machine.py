@@ -43,6 +43,7 @@ from plait.net.firewall import listing
 from plait.net.host_uplink import forwarding, link
 from plait.net.host_uplink.ruleset import TABLE
 from plait.net.netfilter import nftables
+from plait.net.processes.watchdog import Watchdog
 from plait.runtime.tasks import notices, until_one_ends, until_tick_s, wait_at_most
 from plait.runtime.threads import to_its_end
 
@@ -111,6 +112,8 @@ class UplinkMachine:
         self._foreign = nftables.ForeignChanges()
         self._wake = asyncio.Event()
         self._needs_verdict = asyncio.Event()
+        self._hangs: tuple[Fault, ...] = ()
+        self.watchdog = Watchdog(lambda: [ports.helper], self._note_hangs)
 
     def obey(self, order: Order) -> None:
         if order != self._order:
@@ -132,6 +135,13 @@ class UplinkMachine:
 
     async def run(self) -> None:
         """Run for ever."""
+        await until_one_ends(self._follow_orders(), self.watchdog.run())
+
+    def _note_hangs(self, *faults: Fault) -> None:
+        self._hangs = faults
+        self._needs_verdict.set()
+
+    async def _follow_orders(self) -> None:
         while True:
             self._wake.clear()
             if self._order is not None and self._order.desired is not None:
@@ -214,7 +224,7 @@ class UplinkMachine:
             with suppress(*UNUSABLE):  # The link is gone. `_reconcile` restores it, and asks again.
                 await to_its_end(partial(self._firewall.judge, self._ports.held, subnets))
             of_ports = *self._hidden.faults, *dict.fromkeys(self._closed.values())
-            self._update(warnings=(*self._firewall.faults, *of_ports))
+            self._update(warnings=(*self._firewall.faults, *of_ports, *self._hangs))
 
     async def _wait_for_change(self, applied: Order, *, after_notices: bool) -> None:
         """Return when the order has changed, when a notice has come, or within `CHECK_S`."""

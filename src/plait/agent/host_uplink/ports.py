@@ -13,6 +13,7 @@ import socket
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
@@ -21,6 +22,7 @@ from plait.net.disk.files import write_secret
 from plait.net.host_uplink import relay
 from plait.net.processes import programs, reexec
 from plait.net.processes.process_id import ProcessId
+from plait.net.processes.watchdog import Helper, ask_at
 from plait.net.transport import sockets
 
 FREE_FOR_S = 60.0
@@ -47,6 +49,11 @@ class HeldPorts:
         self.state_dir = state_dir
         self._own_ports = own_ports
         self._child: programs.Child | None = None
+        self.helper = Helper(
+            "the relay of published ports",
+            partial(ask_at, control, b"\n"),  # A malformed request changes nothing.
+            partial(ProcessId.read, state_dir / PID_FILE),
+        )
         self._free_since: dict[str, float | None] = dict.fromkeys(self._read_contested())
 
     def hold(self, wanted: Sequence[HostPort], now: float) -> None:

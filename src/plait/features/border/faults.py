@@ -55,7 +55,7 @@ ADDRESS_UNUSED = FaultKind(
 DAEMON = FaultKind(
     "bgp-daemon",
     "GoBGP does not run or does not answer",
-    "if this lasts, kill gobgpd: the agent starts it again",
+    "if this lasts, see the agent's log: it replaces a GoBGP that ends or hangs",
     explained_by=("border-address-missing",),
 )
 PORT = FaultKind("border-port", "the switch has no tunnel port for the border", "free UDP port 4789")

@@ -35,9 +35,10 @@ from plait.model.routing.route_targets import RETURNED, excess_targets, private_
 from plait.model.routing.routers import Router
 from plait.model.underlay.mesh import Encryption
 from plait.net.ip.source_address import source_towards
+from plait.net.processes.watchdog import Helper, Watchdog
 from plait.reach.api import all_upgraded
 from plait.reach.evpn import report
-from plait.reach.evpn.gobgp import Gobgp, GobgpError
+from plait.reach.evpn.gobgp import Gobgp, GobgpError, wait_for_answer
 from plait.reach.evpn.routes import MacRoute, Segment
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
@@ -57,6 +58,7 @@ _LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
 _MAX_FAULTS = 5
 """The limit for each kind, so that a fabric can't crowd out the host's other faults."""
 _SESSIONS, _ROUTES, _TARGETS = "bgp sessions", "bgp routes", "bgp targets"
+_HANGS = "bgp hangs"
 _Peering = tuple[str, int, int]
 
 
@@ -99,11 +101,13 @@ class Speaker:
     async def run(self) -> None:
         """Run until cancelled. GoBGP goes on afterwards."""
         self._engine.faults.set(_SESSIONS, *map(self._fault_of, self._neighbours()))
+        helper = Helper("GoBGP", partial(wait_for_answer, self._daemon.api), lambda: self._daemon.process)
+        watchdog = Watchdog(lambda: [helper], partial(self._engine.faults.set, _HANGS))
         try:
-            await until_one_ends(self._keep_daemon(), self._follow_networks())
+            await until_one_ends(self._keep_daemon(), self._follow_networks(), watchdog.run())
         finally:
             self._refusals.forget_all("")
-            for source in (_SESSIONS, _ROUTES, _TARGETS):
+            for source in (_HANGS, _SESSIONS, _ROUTES, _TARGETS):
                 self._engine.faults.clear(source)
 
     # -- GoBGP

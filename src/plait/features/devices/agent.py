@@ -34,8 +34,10 @@ from plait.model.entities import DEVICE_LINK_PREFIX, Port
 from plait.model.health.faults import FaultKind
 from plait.model.security.domains import is_public
 from plait.model.view.records import Change, Key
+from plait.net.devices import wireguard
 from plait.net.host_uplink.link import public_addresses
 from plait.net.ovs.vswitch.types import PlugRequest
+from plait.net.processes.watchdog import Watchdog
 from plait.runtime.tasks import wait_until
 from plait.runtime.threads import to_its_end
 
@@ -72,7 +74,11 @@ class DeviceServer(DevicePart):
         self._namespace_lock = asyncio.Lock()
         self._report = HostReport(driver.store)
         self._ports = PortChanges(driver.store, driver.config.host)
-        self.subparts = Task(self._report.run), self._ports
+        watchdog = Watchdog(
+            lambda: wireguard.helpers(self._namespace.tunnel) if self._is_active else (),
+            partial(driver.engine.faults.set, "devices hangs"),
+        )
+        self.subparts = Task(self._report.run), self._ports, Task(watchdog.run)
         self._wake = asyncio.Event()
         self._is_active = host.key_file(driver.config).exists()
         """Whether there may be a namespace or a report."""

@@ -27,8 +27,6 @@ log = structlog.get_logger("plait.names")
 
 PATIENCE_S = 20.0
 """The time after which a slow start is reported as a problem. The process keeps running."""
-STARTS_WITHIN_S = 300.0
-"""No host is that busy: a process that does not answer by then hangs, and is ended."""
 ENDS_WITHIN_S = 5.0
 
 
@@ -45,13 +43,11 @@ class ResolverLauncher:
         command: Sequence[str],
         *,
         patience_s: float = PATIENCE_S,
-        starts_within_s: float = STARTS_WITHIN_S,
         ends_within_s: float = ENDS_WITHIN_S,
     ) -> None:
         self._socket = socket
         self._command = command
         self._patience_s = patience_s
-        self._starts_within_s = starts_within_s
         self._ends_within_s = ends_within_s
         self._child: programs.Child | None = None
         self._started_at = 0.0
@@ -67,6 +63,12 @@ class ResolverLauncher:
     async def renew(self) -> None:
         """Have the resolver of a previous agent load the code that was updated."""
         await to_its_end(lambda: reexec.renew(pid_file_of(self._socket)))
+
+    def process(self) -> ProcessId | None:
+        """Return the resolver, also one that still starts."""
+        if (child := self._child) is not None and child.returncode is None:
+            return ProcessId.of(child.pid)
+        return ProcessId.read(pid_file_of(self._socket))
 
     def reap(self) -> None:
         """Reap a child that has exited."""
@@ -84,12 +86,6 @@ class ResolverLauncher:
             with suppress(FileNotFoundError, ConnectionRefusedError):
                 return await asyncio.open_unix_connection(self._socket)
             age_s = monotonic() - self._started_at
-            if age_s > self._starts_within_s:
-                child.kill()
-                await to_its_end(child.wait)
-                raise NoResolver(
-                    f"the new process {child.pid} did not answer for {age_s:.0f} s and was stopped"
-                )
             if monotonic() > until:
                 raise NoResolver(
                     f"the new process {child.pid} does not answer after {age_s:.0f} s, waiting for it: is "

@@ -4,7 +4,7 @@ no resolver answers        --> start one
 one with deleted libraries --> it runs its program again, with the same sockets
 one of another version     --> end it, start one
 one of this version        --> send it all entries, then the changes
-one that stays silent      --> report it, kill it, start one
+one that stays silent      --> report it; the watchdog kills it if it hangs
 the agent ends             --> the resolver goes on; the next agent finds it
 """
 
@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -20,7 +21,7 @@ import structlog
 from plait import __version__
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
-from plait.agent.part import CachePart
+from plait.agent.part import CachePart, Task
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.hooks import NameHooks
 from plait.features.dns.interception import Interception
@@ -45,8 +46,9 @@ from plait.features.dns.resolver.protocol import (
 from plait.features.dns.resolver.resolver import Settings
 from plait.model.health.fault_kinds import DNS_CROWDED
 from plait.net.devices import namespaces
+from plait.net.processes.watchdog import Helper, Watchdog
 from plait.runtime.retry import Retry
-from plait.runtime.tasks import next_tick, until_one_ends
+from plait.runtime.tasks import next_tick, until_one_ends, wait_at_most
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
@@ -55,9 +57,7 @@ COMPONENT = "names"
 ANSWERS_WITHIN_S = 5.0
 _READ_BYTES = 1 << 16
 _CHECK_EVERY_S = 5.0
-"""Whether the namespace is still the one in which the resolver listens, and the resolver answers."""
-_PINGED_AT, _REPORTED_AT, _KILLED_AT = 2, 3, 5
-"""Checks since the resolver's last message. A clock would blame it for a stall of the agent or the host."""
+"""Whether the namespace is still the one in which the resolver listens."""
 _SILENT = "the running resolver does not answer"
 
 
@@ -92,10 +92,12 @@ class ResolverSupervisor(CachePart):
         self._hooks.on_watch = self._wake.set
         self._entries = EntryFeed(engine, self._wake.set)
         self._interception = Interception(engine, handover_socket_of(socket))
-        self.subparts = (self._interception,)
+        helper = Helper("the resolver", self._ping, self._launcher.process)
+        watchdog = Watchdog(lambda: [helper], partial(engine.faults.set, "resolver hangs"))
+        self.subparts = self._interception, Task(watchdog.run)
         self._writer: asyncio.StreamWriter | None = None
         """The connection to a resolver that has got all entries."""
-        self._silent_checks = 0
+        self._has_spoken = asyncio.Event()
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
         self._engine.faults.set_state(COMPONENT, STARTING)
@@ -122,15 +124,27 @@ class ResolverSupervisor(CachePart):
                 finally:
                     self._writer = None
                     writer.transport.abort()
-            if self._silent_checks >= _KILLED_AT:
-                self._silent_checks = 0
-                await end_process(self._socket, within_s=0)
             self._launcher.reap()
 
     async def catch_up(self) -> None:
         if self._writer is not None:
             with suppress(OSError):  # `_receive` notices it, too.
                 await self._send_stale(self._writer)
+
+    async def _ping(self) -> None:
+        """Return at the resolver's next message. It serves one connection, so this can't open its own."""
+        self._has_spoken.clear()
+        if not self._engine.gate.is_open:
+            return
+        for _ in range(int(ANSWERS_WITHIN_S)):  # One timeout would blame it for a pause of the agent.
+            if self._writer is not None:
+                self._writer.write(encode(Ping()))
+            await wait_at_most(self._has_spoken, 1)
+            if self._has_spoken.is_set():
+                return
+        if self._writer is not None:
+            self._engine.faults.set_state(COMPONENT, f"no resolver: {_SILENT}")
+        await self._has_spoken.wait()
 
     # -- a resolver
 
@@ -148,9 +162,8 @@ class ResolverSupervisor(CachePart):
         Raises NoResolver, OSError, MalformedMessage.
         """
         decoder, self._asked = Reader(), asyncio.Queue()
-        self._silent_checks += 1
         hello = await _hello(reader, decoder)
-        self._silent_checks = 0
+        self._has_spoken.set()
         if (reason := self._mismatch(hello)) is not None:
             log.info("running resolver does not match this agent, replacing it", reason=reason)
             writer.write(encode(End()))
@@ -173,7 +186,7 @@ class ResolverSupervisor(CachePart):
         for portion in whole(self._entries.everything()):
             writer.write(encode(portion))
             await writer.drain()
-            self._silent_checks = 0
+            self._has_spoken.set()
         retry.succeeded()
         self._writer = writer
         self._engine.faults.set_state(COMPONENT, "ok")
@@ -209,16 +222,9 @@ class ResolverSupervisor(CachePart):
             await self._wake.wait()
 
     async def _check(self, writer: asyncio.StreamWriter, hello: Hello, settings: Settings) -> None:
-        """Raise NoResolver once the resolver hangs, or is outdated."""
+        """Raise NoResolver once the resolver is outdated."""
         while True:
             await next_tick(_CHECK_EVERY_S)
-            self._silent_checks += 1
-            if self._silent_checks == _PINGED_AT:
-                writer.write(encode(Ping()))
-            elif self._silent_checks == _REPORTED_AT:
-                self._engine.faults.set_state(COMPONENT, f"no resolver: {_SILENT}")
-            elif self._silent_checks >= _KILLED_AT:
-                raise NoResolver(_SILENT)
             if (reason := self._mismatch(hello)) is not None:
                 # Its sockets would keep the namespace and its veth half alive.
                 writer.write(encode(End()))
@@ -254,9 +260,9 @@ class ResolverSupervisor(CachePart):
 
     async def _receive(self, reader: asyncio.StreamReader, decoder: Reader) -> None:
         while data := await reader.read(_READ_BYTES):
-            if self._silent_checks >= _REPORTED_AT:
+            if not self._has_spoken.is_set():
                 self._engine.faults.set_state(COMPONENT, self.report.problem or "ok")
-            self._silent_checks = 0
+                self._has_spoken.set()
             for message in decoder.feed(data):
                 self._note(message)
         raise NoResolver("it closed the connection")

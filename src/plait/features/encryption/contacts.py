@@ -12,6 +12,7 @@ import socket
 import sys
 from collections.abc import Callable, Set
 from contextlib import closing, suppress
+from functools import partial
 from math import inf
 from pathlib import Path
 from time import monotonic, time
@@ -32,6 +33,8 @@ from plait.net.devices.wireguard import DeviceState, Peer
 from plait.net.ip.source_address import source_towards
 from plait.net.processes import programs, reexec
 from plait.net.processes.process_id import ProcessId
+from plait.net.processes.watchdog import Helper
+from plait.runtime.hangs import SAMPLE_EVERY_S
 from plait.runtime.retry import Retry
 from plait.runtime.tasks import until_one_ends
 
@@ -283,6 +286,16 @@ class Relays:
         for file in self._folder.glob("relay-*"):
             reexec.renew(file)
 
+    def helpers(self) -> list[Helper]:
+        """Return the relays for a watchdog. A peer that loses its relay asks for another."""
+        return [
+            Helper(
+                f"the mesh's relay at port {port}", partial(_echo, int(port)), partial(ProcessId.read, file)
+            )
+            for file in self._folder.glob("relay-*")
+            if (port := file.name.removeprefix("relay-")).isdecimal()
+        ]
+
     def port(self, *public_keys: str) -> int | None:
         """Return the UDP port of the relay between two hosts, which is started if need be.
 
@@ -315,6 +328,18 @@ class Relays:
         ProcessId.of_child(child.pid).write(self._folder / f"relay-{port}", *pair)
         log.info("relay between two hosts started on this host", port=port)
         return port
+
+
+async def _echo(port: int) -> None:
+    """Return when a relay answers. The request is repeated, because a full queue drops it."""
+    with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as client:
+        client.connect(("127.0.0.1", port))
+        while True:
+            client.send(b"")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SAMPLE_EVERY_S / 4):
+                    await asyncio.get_running_loop().sock_recv(client, 1)
+                    return
 
 
 def _entrance() -> socket.socket | None:

@@ -66,6 +66,7 @@ from plait.net.netfilter import nftables
 from plait.net.ovs.appctl import AppctlError
 from plait.net.ovs.vswitch.connection import Vswitch
 from plait.net.ovs.vswitch.types import SwitchMisconfigured, Underlay
+from plait.net.processes.watchdog import Helper, Watchdog
 from plait.net.transport.stream import Unreachable
 from plait.reach.opening import Plane
 from plait.runtime.retry import LAST_RETRY_S, Retry
@@ -128,9 +129,10 @@ class Mesh(UnderlayPart):
         self._device_key = ""
         self._is_unsaved = self._lacks_policy = self._is_guarded = False
         self.questions = Questions()
+        self._relays = Relays(self._settings.state_dir)
         self.contacts = Contacts(
             self,
-            Relays(self._settings.state_dir),
+            self._relays,
             Probes(self.questions, self._settings.port),
             driver.presence.report_contacts,
         )
@@ -418,7 +420,12 @@ class Mesh(UnderlayPart):
             self._repair(),
             self._keep_in_contact(),
             self._route_switch(),
+            Watchdog(self._helpers, partial(self._engine.faults.set, "mesh hangs")).run(),
         )
+
+    def _helpers(self) -> list[Helper]:
+        devices = () if self._path is None else self._path.devices
+        return [*wireguard.helpers(*devices), *self._relays.helpers()]
 
     async def _route_switch(self) -> None:
         """Give the userspace datapath its own route into the mesh, whenever it lacks that."""

@@ -11,6 +11,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from time import monotonic, sleep
@@ -20,6 +21,7 @@ import msgspec
 from plait.net.devices import links
 from plait.net.processes import programs, reexec
 from plait.net.processes.process_id import ProcessId
+from plait.net.processes.watchdog import Helper, ask_at
 from plait.net.transport import lent_sockets
 from plait.net.transport.sockets import in_use
 
@@ -147,6 +149,23 @@ def _daemon_of(device: str) -> int:
         client.sendall(b"set=1\n\n")
         _, credentials, _, _ = client.recvmsg(64, socket.CMSG_SPACE(12))
     return next((struct.unpack_from("=i", data)[0] for _, _, data in credentials), 0)
+
+
+def helpers(*devices: str) -> list[Helper]:
+    """Return the `wireguard-go` of those devices that have one. A device ends with its process."""
+
+    def find(device: str) -> ProcessId | None:
+        for folder in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                if (folder / "cmdline").read_bytes().endswith(f"{USERSPACE}\0{device}\0".encode()):
+                    return ProcessId.of(int(folder.name))
+        return None
+
+    return [
+        Helper(f"{USERSPACE} of {device}", partial(ask_at, path, b"get=1\n\n"), partial(find, device))
+        for device in devices
+        if (path := _SOCKETS / f"{device}.sock").exists()
+    ]
 
 
 def new_key() -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.net.disk.files import write_secret
+from plait.runtime.hangs import Activity
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,16 @@ class ProcessId:
     @property
     def alive(self) -> bool:
         return ProcessId.of(self.pid) == self
+
+    def activity(self) -> Activity | None:
+        """Return a sample of the process; None if it has ended."""
+        states = {
+            state for task in Path(f"/proc/{self.pid}/task").glob("*") for state in _stat(int(task.name))[:1]
+        }
+        if not (fields := _stat(self.pid)) or not self.alive:
+            return None
+        cpu_s = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return Activity(is_busy=not states.isdisjoint((b"R", b"D")), cpu_s=cpu_s)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal, if it is still the same process."""

@@ -5,7 +5,7 @@ Plait uses GoBGP, because FRR learns MACs only from kernel bridges and has no in
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, TypeVar
 
 import msgspec
@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from plait.model.messages import PlaitError
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.wrapping import InAny, InOneof, Wrapping
+from plait.runtime.tasks import closed_after
 from plait.store.etcd.quiet_grpc import grpc
 
 END_OF_INIT = 2
@@ -26,6 +27,7 @@ _ADJ_IN = 2
 _PATHS_AT_ONCE = 500
 _EVENTS_AT_ONCE = 1000
 _TIMEOUT_S = 30.0
+_FOR_EVER_S = 86_400
 _UNLIMITED = (("grpc.max_receive_message_length", -1),)
 """The first event has the whole table, about 1 KB a route."""
 
@@ -52,6 +54,13 @@ class Version(msgspec.Struct, frozen=True):
 VERSIONS = (Version("apipb.GobgpApi", InAny(), 0), Version("api.GoBgpService", InOneof(), 1))
 
 
+async def wait_for_answer(address: str) -> None:
+    """Return when a daemon's main loop answers, or when the connection is refused or lost."""
+    with suppress(GobgpError):
+        async with closed_after(Gobgp(address, timeout_s=_FOR_EVER_S)) as gobgp:
+            await gobgp.open()
+
+
 class Gobgp:
     """One connection, to be opened before use and closed afterwards. Methods raise GobgpError."""
 
@@ -60,7 +69,8 @@ class Gobgp:
         self.asn = 0
         self.router_id = ""
         self._address = address
-        self._channel = grpc.aio.insecure_channel(address, options=_UNLIMITED)
+        connects_within = "grpc.min_reconnect_backoff_ms", int(timeout_s * 1000)
+        self._channel = grpc.aio.insecure_channel(address, options=(*_UNLIMITED, connects_within))
         self._version = VERSIONS[0]
 
     @property

@@ -29,11 +29,9 @@ listener.accept()[0].recv(1)
 """Listens once it may, and ends with its first connection, or when its test has failed."""
 
 
-def launching(folder: Path, *, starts_within_s: float = 300.0) -> ResolverLauncher:
+def launching(folder: Path) -> ResolverLauncher:
     command = (sys.executable, "-c", LATE, str(folder / "sock"), str(folder))
-    return ResolverLauncher(
-        folder / "sock", command, patience_s=0.1, starts_within_s=starts_within_s, ends_within_s=0.1
-    )
+    return ResolverLauncher(folder / "sock", command, patience_s=0.1, ends_within_s=0.1)
 
 
 def started(folder: Path) -> list[int]:
@@ -64,13 +62,19 @@ async def test_a_resolver_that_starts_late_gets_no_second_one_beside_it(tmp_path
     assert len(started(tmp_path)) == 1
 
 
-async def test_a_resolver_that_never_answers_is_ended_before_the_next_one(tmp_path: Path) -> None:
-    one = launching(tmp_path, starts_within_s=0.0)
-    for _ in range(2):
-        with pytest.raises(NoResolver, match="was stopped"):
+async def test_the_watchdog_finds_a_resolver_that_hangs_at_its_start(tmp_path: Path) -> None:
+    one = launching(tmp_path)
+    while not started(tmp_path):
+        with pytest.raises(NoResolver, match="waiting for it"):
             await one.connect()
-    assert one._child is not None
-    assert one._child.returncode == -signal.SIGKILL
+    process = one.process()
+    assert process is not None
+    assert started(tmp_path) == [process.pid]
+    process.signal(signal.SIGKILL)
+    assert process.wait_gone(60)
+    (tmp_path / "go").touch()
+    await connected(one)
+    assert len(started(tmp_path)) == 2
 
 
 async def test_a_resolver_that_does_not_end_is_killed_before_the_next_one(tmp_path: Path) -> None:

@@ -5,10 +5,13 @@ import os
 import re
 import socket
 import ssl
+import struct
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
@@ -25,6 +28,8 @@ from plait.features.https.proxy.caddy_config import (
 from plait.features.https.proxy.certificates import UnusableCertificate, parse
 from plait.features.https.settings import ProxySettings
 from plait.net.http.unix_http import HttpError, listen, whole
+from plait.net.processes.process_id import ProcessId
+from plait.net.processes.watchdog import Helper, ask_at
 
 RATE_LIMITED = "urn:ietf:params:acme:error:rateLimited"
 _ANSWERS_WITHIN_S = 20.0
@@ -159,6 +164,20 @@ async def stop(settings: ProxySettings) -> None:
     """End Caddy, so that systemd starts it again."""
     with suppress(OSError, HttpError):
         await _call(settings, "POST", "/stop")
+
+
+def helper(settings: ProxySettings) -> Helper:
+    """Return Caddy for a watchdog. It sends systemd no heartbeats, but systemd starts it again."""
+
+    def find() -> ProcessId | None:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as client:
+            client.connect(str(settings.admin_socket))
+            (pid,) = struct.unpack("=i", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4))
+        # The folder belongs to Caddy, which must not make the agent kill another program.
+        return ProcessId.of(pid) if Path(f"/proc/{pid}/comm").read_text() == "caddy\n" else None
+
+    request = f"GET /config/admin HTTP/1.0\r\nHost: {caddy_config.ADMIN_HOST}\r\n\r\n".encode()
+    return Helper("the proxy's Caddy", partial(ask_at, settings.admin_socket, request), find)
 
 
 async def _call(

@@ -49,6 +49,7 @@ from plait.model.view.records import Key
 from plait.net.devices import namespaces
 from plait.net.devices.links import LinkUnusable
 from plait.net.http.unix_http import HttpError
+from plait.net.processes.watchdog import Watchdog
 from plait.runtime.retry import Retry
 from plait.runtime.tasks import wait_at_most
 from plait.runtime.threads import to_its_end
@@ -107,7 +108,12 @@ class Proxy:
     async def run(self, settings: ProxySettings | None) -> None:
         """Run until cancelled."""
         self._settings = settings
+        watchdog = Watchdog(
+            lambda: [] if self._settings is None else [caddy.helper(self._settings)],
+            partial(self._site.engine.faults.set, "proxy hangs"),
+        )
         async with asyncio.TaskGroup() as group:
+            group.create_task(watchdog.run())
             group.create_task(self._keep_wired())
             group.create_task(self._keep_serving())
             group.create_task(self._follow(ROUTE.prefix))
