@@ -10,6 +10,7 @@ all_trials() {
     commands_name_the_missing_agent
     the_script_runs_again_without_loss
     the_remedies_work
+    a_frozen_relay_is_replaced
     a_reboot_opens_and_closes_nothing
     a_hundred_containers_outlast_power_cuts
     a_new_controller_is_learned
@@ -84,6 +85,14 @@ the_remedies_work() {
         docker run -d --rm --network open --label plait.groups=web -p 8081:80 nginx"
     within 30 "the isolated network is open" fetches http://192.0.2.12:8082/large
     within 30 "the chosen gateway is open" fetches http://192.0.2.12:8081/large
+}
+
+has_replaced_its_relay() { on h1 <<<'plait status' | grep "relay for Docker hung"; }
+
+a_frozen_relay_is_replaced() {
+    on h2 <<<'systemctl kill --kill-who=main --signal=STOP plait-docker-relay'
+    within 120 "the status has the hang" has_replaced_its_relay
+    on h2 <<<'docker run --rm --dns 169.254.169.253 --network red alpine wget -q -O /dev/null http://far.example/large'
 }
 
 a_reboot_opens_and_closes_nothing() {

@@ -7,6 +7,7 @@ switch/  OVSDB: ports, peers --+    compiled into flows     +--> state_cache.py
 agent.py  the process, with the parts that need the host's own machine
 driver.py the parts that work from anywhere, joined; part.py has their interface
 planes.py the reach planes, as configured
+remote_dns.py  the DNS servers of a host on another machine
 punts/    packets that the switch hands over, and the agent's answers
 machines/ the taps and migrations of virtual machines
 health/   checks of this host's backends

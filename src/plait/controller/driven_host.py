@@ -19,6 +19,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
 from plait.controller.docker.host_uplink import RelayedMachine, end_host_uplink
+from plait.controller.docker.outside_names import RelayedDns
 from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
 from plait.controller.options import ControllerOptions
@@ -123,7 +124,7 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            extensions=[self._neighbours, self._host_uplink, *EXTENSIONS, self._frontends],
+            extensions=[self._neighbours, self._host_uplink, self._dns, *EXTENSIONS, self._frontends],
             tenure=self.tenure,
             can_have_host_uplink=self._host.docker,
         )
@@ -144,6 +145,9 @@ class DrivenHost:
             return []
         replica = driver.own.replica
         return [HostUplink(driver.engine, self._machine, replica=replica, on_addresses=driver.appear_again)]
+
+    def _dns(self, driver: Driver) -> list[Part]:
+        return [RelayedDns(self._line)] if self._host.docker and not driver.config.dns_upstreams else []
 
     def _frontends(self, driver: Driver) -> list[Part]:
         return [RemoteDocker(driver.site, self._line, self._machine)] if self._host.docker else []

@@ -404,7 +404,7 @@ class Attachments(Part):
         """Create a machine's tap if it is missing; return False for other ports. Raises LinkUnusable."""
         if port.device is None or port.device in self._unplugged or not self._has_tap(port):
             return False
-        if not links.exists(port.device):
+        if self._site.has_agent and not links.exists(port.device):  # A controller is on another machine.
             view, owner = self._site.engine.view, None if port.tap_owner == _NO_OWNER else port.tap_owner
             links.make_tap(port.device, alias=plug_key(port.project, port.name), owner=owner)
             if (network := view.get(Network, port.network)) and (mtu_bytes := view.mtu_bytes(network)):

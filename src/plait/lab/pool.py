@@ -66,7 +66,11 @@ class LabPool:
             **options,
         }
         process = spawn(
-            [plait_command(), "controller", *(f"--{key.replace('_', '-')}={flags[key]}" for key in flags)],
+            [
+                plait_command(),
+                "controller",
+                *(f"--{key.replace('_', '-')}={flags[key]}" for key in flags if flags[key] != ""),
+            ],
             name=name,
             journal=self._lab.journal.path,
             log=self.log(name),

@@ -16,10 +16,10 @@ OWN_NAMES, OWN_ANSWER = ("mail.corp.example.", "printer."), "192.0.2.25"
 
 
 @contextmanager
-def dns_server(namespace: Path) -> Iterator[set[str]]:
+def dns_server(namespace: Path, address: str = "") -> Iterator[set[str]]:
     """Answer for `OWN_NAMES` in a container's network namespace; yields the addresses of the clients."""
     server = namespaces.inside(namespace, lambda: socket.socket(type=socket.SOCK_DGRAM))
-    server.bind(("", 53))
+    server.bind((address, 53))
     clients: set[str] = set()
 
     def serve() -> None:
@@ -38,6 +38,6 @@ def dns_server(namespace: Path) -> Iterator[set[str]]:
     try:
         yield clients
     finally:
-        server.sendto(b"", ("127.0.0.1", 53))
+        server.sendto(b"", (address or "127.0.0.1", 53))
         thread.join()
         server.close()

@@ -103,7 +103,8 @@ class AddedHost(TypedDict):
     "dns_upstreams",
     multiple=True,
     metavar="ADDRESS",
-    help="A DNS server for all other names; repeatable [default: those in /etc/resolv.conf].",
+    help="A DNS server that this controller asks for the outside names of all its hosts; repeatable "
+    "[default: a host with Docker asks its own, and other hosts get those in /etc/resolv.conf].",
 )
 @click.option(
     "--image-labels",

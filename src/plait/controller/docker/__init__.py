@@ -6,5 +6,6 @@
 channel.py           calls in both directions on the relay's connection
 host_uplink.py       both ends of the host uplink's orders and reports
 other_containers.py  DNS for the containers outside Plait's networks
+outside_names.py     both ends of the queries to the host's own DNS servers
 saved_containers.py  a starting container and fixed addresses, from Docker's files
 """

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import structlog
 
-from plait.controller.docker import saved_containers
+from plait.controller.docker import outside_names, saved_containers
 from plait.controller.docker.channel import MAX_OPEN_CALLS, MAX_ORDER_BYTES, PROTOCOL, Channel, Handlers
 from plait.controller.docker.host_uplink import ORDER_FILE, RelaysUplink, relays_machine
 from plait.controller.docker.other_containers import DnsTranslation
@@ -47,6 +47,8 @@ log = structlog.get_logger("plait.docker")
 
 PATIENCE_S = 25.0
 """How long the calls of one outage wait together: longer than a takeover, shorter than Docker's own 30 s."""
+HUNG_FILE = "hung"
+"""The unit touches it when systemd's watchdog has killed the relay."""
 _PREPARES_WITHIN_S = 5.0
 """Docker asks about endpoints at its own start, too, and that answer needs no controller."""
 _TABLES = {"Manager": ("target",), "SSL": ("ca_cert", "certificate", "private_key")}
@@ -80,7 +82,10 @@ class Relay:
         self._waits_until = inf
         """The deadline of the first call that has found no controller in this outage."""
         self.translation = DnsTranslation()
-        self._uplink = RelaysUplink(relays_machine(state_dir), state_dir / ORDER_FILE)
+        machine = relays_machine(state_dir)
+        self._uplink = RelaysUplink(machine, state_dir / ORDER_FILE)
+        with suppress(OSError):
+            machine.watchdog.note_replaced("the relay for Docker", (state_dir / HUNG_FILE).stat().st_mtime)
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -113,6 +118,7 @@ class Relay:
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         self._uplink.recall()
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
+            tasks.create_task(Notifier().run())
             tasks.create_task(self.translation.run())
             tasks.create_task(self._uplink.run())
             async for pool in pools:
@@ -141,7 +147,12 @@ class Relay:
 
         host_side = HostSide(self._engine)
         of_uplink = self._uplink.handlers(lambda: self._driving is channel)
-        channel.handlers = {**host_side.handlers(), **of_uplink, "ask_here": ask_here}
+        channel.handlers = {
+            **host_side.handlers(),
+            **of_uplink,
+            **outside_names.relays_handlers(),
+            "ask_here": ask_here,
+        }
         try:
             await channel.run()
         finally:

@@ -14,6 +14,7 @@ from plait.controller.docker.channel import Channel, is_unknown_call
 from plait.controller.docker.host_uplink import RelayedMachine
 from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
+from plait.docker.traefik.provider import TraefikProvider
 from plait.frontends.attachments import Attachments
 from plait.intent import IntentError
 from plait.model.engines.container_records import DOCKER
@@ -125,6 +126,7 @@ class RemoteDocker(Part):
         self._line = line
         self._attachments = Attachments(site)
         self._docker = DockerPlugin(site, self._attachments)
+        self.subparts = (TraefikProvider(site, self._attachments.containers),)
         self._knows_fixed_addresses = False
 
     async def run(self) -> None:

@@ -109,6 +109,8 @@ class Roster:
         return self._read(lambda root: read_saved(root, id))
 
     def _read(self, read: Callable[[Path], T]) -> T | None:
+        if not self._site.has_agent:  # The files here are those of the controller's own Docker.
+            return None
         for root in self._records.notes(_ENGINE, str).values():
             with suppress(OSError):
                 return read(Path(root))

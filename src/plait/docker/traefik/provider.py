@@ -61,6 +61,13 @@ CONFLICT = FaultKind(
     "Traefik lacks {name}, because containers define it differently ({containers})",
     "give them the same labels, or different names in these",
 )
+NEEDS_AGENT = FaultKind(
+    "traefik-needs-agent",
+    "container {container!r} gets no port for plait.traefik, because its host has no agent",
+    "run it on a host with an agent",
+    is_warning=True,
+    is_notice=True,
+)
 UNSERVED = FaultKind(
     "traefik-unserved", "container {container!r} gets no routes at port {port}, because {reason}", "{remedy}"
 )
@@ -221,6 +228,8 @@ class TraefikProvider(Part):
 
     async def _share(self, _: str) -> bool:
         """Make the host's stored report equal to its containers' labels. Raises StoreError."""
+        if not self._site.has_agent:
+            return True
         host, replica, reports = self._site.config.host, self._site.own.replica, self._reports()
         stored = reports.pop(host, TraefikReport())
         self._is_used = stored != TraefikReport() or any(self._members())
@@ -273,7 +282,7 @@ class TraefikProvider(Part):
         for place in sorted(proxies.keys() - self._listening.keys()):
             fault = partial(UNSERVED, container=proxies[place].name, port=place.number)
             if not self._site.has_agent:
-                faults.append(fault(reason="its host has no agent", remedy="run it on another host"))
+                faults.append(NEEDS_AGENT(container=proxies[place].name))
                 continue
             try:
                 await self._open(place)
@@ -290,7 +299,7 @@ class TraefikProvider(Part):
         else:
             self._has_orphans.set()
         self._faults.set("Traefik's sockets", *faults)
-        return not faults
+        return not faults or not self._site.has_agent
 
     async def _open(self, place: _Place) -> None:
         namespace = await to_its_end(partial(_path_of, place))

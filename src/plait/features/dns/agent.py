@@ -3,7 +3,7 @@
 DNS for the endpoints of a host without an agent. The switch punts their queries, as it does DHCP.
 
 query by UDP --PacketIn--> the resolver --ours--> answer --PacketOut--> the endpoint
-                                        --not ours--> the controller's own upstream servers
+                                        --not ours--> the host's servers by its relay, else the controller's
 """
 
 import asyncio
@@ -18,6 +18,7 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Addition, Part
 from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.remote_dns import RemoteDns, Servers
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.dns.feed import EntryFeed
@@ -33,11 +34,12 @@ from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.punt import Punt
+from plait.migrations.relay_dns import asks_next_server
 from plait.net.host_uplink import docker_dns
-from plait.net.ip import host_dns
 from plait.runtime.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.openflow.actions import output
+from plait.wire.resolv_conf import ServerOptions
 
 _Asker = tuple[int, Datagram]
 """The port that a query came by, and the query."""
@@ -55,7 +57,8 @@ class Dns(Part):
         self._socket = socket_of(config)
         self.resolver: ResolverSupervisor | InProcessResolver | None = None
         if not driver.has_agent:
-            self.resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask, self.hooks)
+            self.resolver = InProcessResolver(engine, driver.switch, config, ask, self.hooks)
+            self.resolver.use_servers(driver.parts.find(RemoteDns))
         elif services is not None and config.dns:
             self.resolver = ResolverSupervisor(
                 engine,
@@ -98,9 +101,7 @@ def settings_of(config: Config) -> Settings:
     zone = config.dns_zone.lower()
     if config.dns_upstreams:
         return Settings(zone, config.dns_ttl_s, config.dns_upstreams)
-    servers, options = host_dns.of_host()
-    of_docker = docker_dns.chosen_servers() if config.docker else ()
-    return Settings(zone, config.dns_ttl_s, of_docker or servers, options)
+    return Settings(zone, config.dns_ttl_s, *docker_dns.servers_of_host(has_docker=config.docker))
 
 
 class InProcessResolver(Part):
@@ -113,7 +114,7 @@ class InProcessResolver(Part):
         self,
         engine: Engine,
         switch: SwitchLink,
-        settings: Settings,
+        config: Config,
         ask: Callable[[Ask], Awaitable[bool]],
         hooks: NameHooks,
     ) -> None:
@@ -121,7 +122,7 @@ class InProcessResolver(Part):
         self._ask = ask
         self._switch = switch
         self._resolver = Resolver(SystemRandom().getrandbits)
-        self._resolver.configure(settings, monotonic())
+        self._config = config
         self._engine = engine
         self._entries: EntryFeed | None = None
         self._is_stale = asyncio.Event()
@@ -132,6 +133,28 @@ class InProcessResolver(Part):
         hooks.on_watch = self._follow_watch
         # Bounded by the resolver's limit of queries under way.
         self._late: asyncio.Queue[tuple[_Asker, bytes]] = asyncio.Queue()
+
+    def use_servers(self, remote: RemoteDns | None) -> None:
+        """Ask the host's own servers. None: ask the controller's."""
+
+        def on_servers(servers: Servers | None) -> None:
+            config = self._config
+            if remote is None or servers is None:
+                settings, self._outputs.from_elsewhere = settings_of(config), None
+            else:
+                settings = Settings(config.dns_zone.lower(), config.dns_ttl_s, *servers)
+                self._outputs.from_elsewhere = remote.exchange
+            is_relay_old = remote is not None and servers is None
+            self._resolver.is_refused = lambda port: (
+                is_relay_old and asks_next_server(self._engine.view, port)
+            )
+            if settings.servers != self._resolver.settings.servers:
+                self._resolver.forwarding.cache.clear()
+            self._resolver.configure(settings, monotonic())
+
+        on_servers(((), ServerOptions()))
+        if remote is not None:
+            remote.on_servers = on_servers
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.NAME: self.answer}

@@ -8,7 +8,7 @@ that of endpoints.
 import asyncio
 import math
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from time import monotonic
 
 from plait.features.dns.resolver.first_answers import AskDocker
@@ -16,7 +16,8 @@ from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S
 from plait.features.dns.resolver.protocol import ToAgent
 from plait.features.dns.resolver.resolver import Resolver
 from plait.features.dns.resolver.upstream import Close, Open, Reply
-from plait.wire.dns import MAX_MESSAGE_BYTES, PORT
+from plait.net.transport import dns_client
+from plait.wire.dns import MAX_MESSAGE_BYTES
 
 
 class Outputs:
@@ -30,6 +31,8 @@ class Outputs:
         self._reply = reply
         self.on_turn: Callable[[], None] = lambda: None
         self.ask_docker: Callable[[AskDocker], None] = lambda asked: None
+        self.from_elsewhere: Callable[..., Awaitable[bytes]] | None = None
+        """Replaces `dns_client.exchange`, and all sockets, if the host is another machine."""
         self._forwarding = resolver.forwarding
         self._sockets: dict[int, socket.socket] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -78,11 +81,11 @@ class Outputs:
 
     def _open(self, wanted: Open) -> None:
         """Send a query. `forwarding` gets the answer or the failure."""
-        if wanted.by_tcp:
-            self._tasks[wanted.attempt] = asyncio.create_task(self._ask_by_tcp(wanted))
+        if wanted.by_tcp or self.from_elsewhere is not None:
+            self._tasks[wanted.attempt] = asyncio.create_task(self._exchange(wanted))
             return
         try:
-            opened = _connected(wanted.server)
+            opened = dns_client.connected(wanted.server)
         except OSError:
             self._report_failure_soon(wanted.attempt)
             return
@@ -122,12 +125,12 @@ class Outputs:
         self._forwarding.received(attempt, data, monotonic())
         self.turn()
 
-    async def _ask_by_tcp(self, wanted: Open) -> None:
-        data = None
+    async def _exchange(self, wanted: Open) -> None:
+        data, exchange = None, self.from_elsewhere or dns_client.exchange
         try:
             async with asyncio.timeout(GIVEN_UP_AFTER_S):
-                data = await _exchange(wanted)
-        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+                data = await exchange(wanted.server, wanted.message, by_tcp=wanted.by_tcp)
+        except OSError:
             self._forwarding.failed(wanted.attempt, monotonic())
         self._tasks.pop(wanted.attempt, None)
         if data is not None:
@@ -135,26 +138,3 @@ class Outputs:
             # Only one message is expected, so if it was not the answer, none will come.
             self._forwarding.failed(wanted.attempt, monotonic())
         self.turn()
-
-
-async def _exchange(wanted: Open) -> bytes:
-    reader, writer = await asyncio.open_connection(wanted.server, PORT)
-    try:
-        writer.write(len(wanted.message).to_bytes(2, "big") + wanted.message)
-        length = int.from_bytes(await reader.readexactly(2), "big")
-        return await reader.readexactly(length)
-    finally:
-        writer.transport.abort()
-
-
-def _connected(server: str) -> socket.socket:
-    ((family, *_, address), *_) = socket.getaddrinfo(
-        server, PORT, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST
-    )
-    opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
-    try:
-        opened.connect(address)
-    except OSError:
-        opened.close()
-        raise
-    return opened

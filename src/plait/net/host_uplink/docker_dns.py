@@ -28,6 +28,7 @@ from plait.model.networks.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net.docker.dockerd import DAEMON_JSON, Dockerd
 from plait.net.ip import host_dns
 from plait.runtime.input_file import document_text
+from plait.wire.resolv_conf import ServerOptions
 
 QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
 """The match of these queries in nftables."""
@@ -131,6 +132,12 @@ def chosen_servers(file: Path = DAEMON_JSON) -> tuple[str, ...]:
         return tuple(record.in_order(listed))
     # Early versions kept no record of their copies, which may be stale by now.
     return () if LINK_LOCAL_V4 in listed else tuple(listed)
+
+
+def servers_of_host(*, has_docker: bool) -> tuple[tuple[str, ...], ServerOptions]:
+    """Return the servers for outside names: the operator's choice for Docker, or else the host's own."""
+    servers, options = host_dns.of_host()
+    return (has_docker and chosen_servers()) or servers, options
 
 
 def upstream_of(daemon: Dockerd) -> Upstream:

@@ -161,6 +161,10 @@ class Cache(Generic[K]):
         while len(self._entries) > self._max_entries or self.size_bytes > self._max_bytes:
             self._drop(next(iter(self._entries)))
 
+    def clear(self) -> None:
+        self._entries.clear()
+        self.size_bytes = 0
+
     def _drop(self, key: K) -> None:
         if (found := self._entries.pop(key, None)) is not None:
             self.size_bytes -= _size_bytes(found[0])
