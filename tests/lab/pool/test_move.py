@@ -4,6 +4,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import says
 from tests.lab.reference.folders import NOTES, Folder
+from tests.lab.reference.releases import api, server, write
 
 from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
@@ -72,3 +73,17 @@ def test_a_moved_project_has_egress_only_if_its_bridge_had(tmp_path, is_closed):
             driver = engine.ask("GET", "/networks/notes_default")["Driver"]
             assert (driver, has_egress()) == ("plait", not is_closed)
             folder.compose("down")
+
+
+def test_a_project_is_deployed_and_rolled_back(lab, tmp_path):
+    h1 = Folder(start_engines([lab.host("h1")])["h1"], tmp_path / "notes")
+    services = {"api": api(), "worker": server()}
+    write(h1, services)
+    h1.compose("up", "-d")
+    h1.deploy()
+    write(h1, {"api": api("v2"), "worker": server("exit 1")})
+    assert "rolling update of api" in h1.deploy(code=1)
+    assert (h1.drivers(), h1.compose("exec", "-T", "worker", "wget", "-qO-", "http://api/")) == (
+        {"plait"},
+        "v1",
+    )

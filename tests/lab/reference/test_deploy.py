@@ -1,39 +1,16 @@
 """`plait docker deploy`, with an untidy project whose visitor counts the requests that fail."""
 
-import json
 import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests.lab.reference.releases import SERVE, api, server, shell, write
 
 slow = pytest.mark.slow
-SERVE = """mkdir -p /tmp/cgi-bin; cd /tmp/cgi-bin; echo "serving $$VERSION"
-printf '#!/bin/sh\\nprintf "Status: %s X\\\\r\\\\n\\\\r\\\\n%s"' "$${STATUS:-200}" "$$VERSION" >index.cgi
-busybox chmod +x index.cgi; httpd -f -h /tmp -p "$${PORT:-80}" & trap 'sleep 1; exit' TERM; wait"""
 VISIT = "while :; do busybox timeout 5 wget -qO- http://{}/ || echo -n LOST; echo; busybox usleep 50000; done"
 NGINX = "events {{}} http {{ upstream app {{ server api:80; }} server {{ location / {{ {} }} }} }}"
 PROXY = NGINX.format("proxy_pass http://app;")
-CHECK = {
-    "test": ["CMD", "cat", "/tmp/cgi-bin/index.cgi"],
-    "interval": "1s",
-    "retries": 2,
-    "start_period": "3s",
-}
-
-
-def shell(script, **more):
-    return {"image": "lab", "command": ["sh", "-c", script], "stop_signal": "KILL", **more}
-
-
-def server(script="exec sleep 999", **more):
-    return shell(script, **{"restart": "unless-stopped", **more})
-
-
-def api(version="v1", script=SERVE, **variables):
-    labels = {"plait.service": "api:80", "plait.http": "api.example.com"}
-    environment = {"VERSION": version, **variables}
-    return server(script, labels=labels, healthcheck=CHECK, environment=environment, stop_signal="TERM")
 
 
 def nginx(**more):
@@ -51,11 +28,6 @@ BASE = {
     "db": server(volumes=["rows:/data"]),
     "visitor": server(VISIT.format("api.plait.internal"), depends_on=["api"]),
 }
-
-
-def write(folder, services, **top):
-    project = {"services": services, "volumes": {"rows": {}}, "networks": {"back": {}}, **top}
-    folder.write({"compose.yaml": json.dumps(project)})
 
 
 def replace_file(folder, name, text):
@@ -269,3 +241,22 @@ def test_a_service_with_data_and_a_site_that_was_down_stay_new(h1):
     write(h1, BASE | {"api": api("v2", STATUS="500")})
     assert "service api stays new, because what has failed did not work before" in h1.deploy(code=1)
     assert "serving v2" in h1.compose("logs", "api")
+
+
+@slow
+def test_a_rollback_restores_a_sidecar_a_fixed_address_and_a_config_without_a_file(folders):
+    h1 = folders[0]
+
+    def release(version, script):
+        app = server(
+            script, networks={"back": {"ipv4_address": "10.9.0.9"}}, configs=["motd"], hostname=version
+        )
+        top = {"networks": {"back": {"ipam": {"config": [{"subnet": "10.9.0.0/24"}]}}}}
+        services = {"app": app, "sidecar": server(network_mode="service:app")}
+        write(h1, services, configs={"motd": {"content": version}}, **top)
+
+    release("v1", "httpd -f -h /")
+    h1.deploy()
+    release("v2", "sleep 2; exit 1")
+    assert "service app is rolled back, and runs" in h1.deploy(code=1)
+    assert h1.engine.docker("exec", "notes-sidecar-1", "wget", "-qO-", "http://10.9.0.9/motd") == "v1"

@@ -245,3 +245,10 @@ def test_the_label_for_no_data_is_not_offered_for_a_database():
     own = project(db={})
     assert offer(own, "db", ["/var/lib/postgresql/data"], before="copy it") == "copy it"
     assert offer(own, "db", ["/var/lib/mysql", "/logs"]).endswith("'plait.no-data: /logs'")
+
+
+@pytest.mark.parametrize(("contents", "is_watched"), [(b"edited", True), (b"SQLite format 3\0", False)])
+def test_a_text_file_counts_although_its_service_may_have_written_it(tmp_path, contents, is_watched):
+    (file := tmp_path / "file").write_bytes(contents)
+    one = container(mounts=[file])
+    assert any(mounted_files.watched(project([one], api=mounting(f"{file}:/absent")), one)) is is_watched

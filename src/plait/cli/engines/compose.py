@@ -154,7 +154,7 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
         choosing = given.keys() - {"files", "project_name", "env_files", "remove_orphans"}
         refuse_given("no_verify", *choosing, beside="--verify-only")
     if os.geteuid():
-        _run_as_root()
+        _run_as_root(session)
     folder, request = _request(session, **given, is_deployment=True)
     with deploying.locked(folder.path, remark):
         project, clients = reading.read_project(folder, session, request)
@@ -175,7 +175,7 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
             _send(session, mover.outcome(plan, cluster))
 
 
-def _run_as_root() -> None:
+def _run_as_root(session: Session) -> None:
     """Replace this process, and keep the variables that the Compose files may use."""
     from plait.net.processes import programs
 
@@ -187,7 +187,7 @@ def _run_as_root() -> None:
         # sudo-rs ignores -E. With the names, the other sudo would write the values to its log.
         version = programs.run("sudo", "--version")
         keep = f"--preserve-env={','.join(names)}" if "sudo-rs" in version.stdout + version.stderr else "-E"
-        asking = [] if sys.stdin.isatty() else ["-n"]
+        asking = [] if session.can_ask else ["-n"]
         command = ["sudo", *asking, keep, os.path.abspath(program), *sys.argv[1:]]
         os.execvpe("sudo", command, {name: variables[name] for name in (*names, "PATH")})
     except OSError as error:

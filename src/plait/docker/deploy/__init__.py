@@ -3,7 +3,7 @@
 deploying      takes the steps of a deployment
 images         pulls and builds
 rollout        starts, replaces and removes containers
-rollback       restores the former release
+rollback       restores the containers that a failed deployment has replaced
 notes          what a host remembers of a project, with its former containers
 mounted_files  the mounted files that have changed since a container's start
 services       which services are replaced in which way, and which are rolled back

@@ -60,7 +60,8 @@ def verify(watcher: Watcher) -> None:
 def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     """`plan`: the move's. `file` has the project's notes. `verifies`: the judge has the last word."""
     config, notes = watcher.project.config, Notes.read(file)
-    migrations, here = services.migrations(config), {*plan.chosen, *plan.on_demand}
+    migrations, absent = services.migrations(config), {*plan.elsewhere}.difference(plan.on_demand)
+    here = {*plan.chosen} if plan.is_partial else config.services.keys() - absent
     services.labelled(config, ROLLING, False)  # A wrong value is refused before anything stops.
     get_images(watcher, {*plan.chosen, *here.intersection((*migrations, *config.jobs))})
     rollout = _begin(watcher, plan, notes, asks=verifies)

@@ -1,7 +1,8 @@
 """The mounted files that differ from those with which a container has started.
 
 Rule 1: files count, and the folders inside the project's. Others, such as /var/log, are no configuration.
-Rule 2: a mount that a container of the project writes does not count.
+Rule 2: a mount that a container of the project writes does not count. But an edit in place looks the same, so
+each change of a single text file that is data is reported once.
 Rule 3: contents decide, because a checkout gives all files new dates. A deployment notes them. For a
 container that has started without one, a file counts as changed if it was written after that start.
 """
@@ -44,11 +45,15 @@ def runs(
     """Return the notes after a deployment. `behind`: the `changes` that have not taken effect."""
     after = {container.id: noted[container.id] for container in project.own if container.id in noted}
     for container in project.containers_of(deployed):
-        digests = {mount.source: _digest(mount.source) for mount in watched(project, container)}
-        for path in behind.get(container.id, ()):
-            # Without a note, the warning for a service with data was a guess, and is not repeated.
-            unknown = _digest(path) if container.origin.service in with_data else "unknown"
-            digests[path] = noted.get(container.id, Run()).digests.get(path, unknown)
+        before, digests = noted.get(container.id, Run()).digests, {}
+        for mount in watched(project, container):
+            digests[mount.source] = _digest(mount.source)
+            if mount.source not in behind.get(container.id, ()):
+                continue
+            if container.origin.service not in with_data:
+                digests[mount.source] = before.get(mount.source, "unknown")
+            elif mount.source in before and not mount.is_writable:  # A guess is reported only once.
+                digests[mount.source] = before[mount.source]
         after[container.id] = Run(container.state.started_at, digests)
     return after
 
@@ -67,7 +72,17 @@ def watched(project: Project, container: Container) -> Iterator[Mount]:
         is_own = path.is_dir() and path.is_relative_to(project.files.folder.files[0].parent)
         is_written = any(path.is_relative_to(other) or other.is_relative_to(path) for other in written)
         if mount.type == "bind" and is_data("bind", mount.source) and (is_own or path.is_file()):
-            yield from () if is_written else [mount]
+            is_data_here = any(
+                m.location == mount.source for m in project.data_mounts(container.origin.service)
+            )
+            if not is_written or (is_data_here and _is_text(path)):
+                yield mount
+
+
+def _is_text(path: Path) -> bool:
+    with suppress(OSError), path.open("rb") as file:
+        return b"\0" not in file.read(4096)
+    return False
 
 
 def _digest(path: str) -> str:

@@ -1,4 +1,4 @@
-"""Restores the former release after a failed deployment, and prints the state of each service."""
+"""Restores the containers that a failed deployment has replaced, and prints the state of each service."""
 
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial

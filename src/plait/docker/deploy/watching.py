@@ -59,7 +59,7 @@ class Watcher:
     def note_what_works(self, names: Collection[str], *, asks: bool) -> list[Container]:
         """Return the containers that run well."""
         now, well = time.time(), []
-        for container in (container for container in self.look(names) if container.state.is_healthy):
+        for container in filter(_is_up, self.look(names)):
             is_steady = not judge.of_container(container, now, patient_until=now)
             if is_steady or not container.restart_count:
                 well.append(container)
@@ -81,7 +81,7 @@ class Watcher:
         now = time.time()
         for container in containers:
             found = [judge.of_container(container, now, patient_until=now - waited_s + patience_s)]
-            answers = sites.answers(container) if asks and container.state.is_healthy else ()
+            answers = sites.answers(container) if asks and _is_up(container) else ()
             found += (judge.of_answer(container, one, waited_s, patience_s=patience_s) for one in answers)
             for finding in filter(None, found):
                 if self.absent and not self.has_worked(finding):
@@ -102,14 +102,14 @@ class Watcher:
             found = list(
                 self.findings(containers, time.monotonic() - began, patience_s=patience_s, asks=asks)
             )
-            if failed := [finding for finding in found if finding.verdict is Verdict.FAILS]:
-                raise self.failure(failed)
+            if any(finding.verdict is Verdict.FAILS for finding in found):
+                raise self.failure([f for f in found if f.verdict in (Verdict.FALTERS, Verdict.FAILS)])
             if not (open := [f.container.name for f in found if f.verdict is not Verdict.UNKNOWN]):
                 break
             if not waiting:
                 self.say(f"wait for {', '.join(dict.fromkeys(open))}")
             waiting = True
-            time.sleep(_EVERY_S)
+            time.sleep(1 if any(finding.site for finding in found) else _EVERY_S)  # Requests fill its log.
         for finding in found:
             self.clients.caller.warn(f"not judged: {finding}")
 
@@ -142,6 +142,10 @@ class Watcher:
         with suppress(Invalid):  # Its logging driver may not support reading.
             return "\n".join(self.docker.lines("logs", f"--tail={_LAST_LINES}", container.id))
         return ""
+
+
+def _is_up(container: Container) -> bool:
+    return container.has_process and container.state.is_healthy
 
 
 def _is_first_start(container: Container) -> bool:
