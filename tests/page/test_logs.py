@@ -203,6 +203,21 @@ def test_a_typo_gets_its_error_and_no_advice_to_try_again(show, address, says):
     summary(page).to_have_text("")
 
 
+def test_several_names_share_one_log(add, show):
+    for name in ("left", "right"):
+        add(name).say(f"of {name}\n".encode())
+    texts(show("left right")).to_have_text(["of left", "of right"])
+
+
+def test_a_failing_health_check_shows_its_output_as_text(add, show):
+    add("sick", state="running").check(f"{MARKUP}\n\x1b[2Jrefused\n")
+    checks = show("sick").get_by_label("Health checks")
+    expect(checks.locator("h3")).to_have_text(
+        "The health check of sick@h1 failed at 2027-01-02 19:08:37 (exit code 1)"
+    )
+    assert checks.locator("samp").inner_text() == f"{MARKUP}\n\\x1b[2Jrefused"
+
+
 def test_a_problem_links_to_the_log_that_it_names(site, add, visit):
     add("blog-web-1").say(b"no such table\n")
     fault = SERVICE_FAILED(

@@ -25,7 +25,7 @@ export const selection = (row) => ({ select: keyOf(row) });
 /** Return the change of the address that asks "why?". */
 export const question = (asked) => ({ view: "why", from: null, to: null, port: null, protocol: null, ...asked });
 
-/** Return the address that shows the log of a name, as `plait logs` takes it. */
+/** Return the address that shows the logs of one or more names, as `plait logs` takes them. */
 export const logsOf = (name, project) =>
   href({ view: "logs", logs: name, in: project || "default", tail: null, since: null, filter: null, select: null });
 
@@ -61,7 +61,7 @@ export function Message({ text }) {
 }
 
 function command(text) {
-  const [, name, project] = text.match(/^plait logs (?!NAME)(\w\S*)(?: --project (\S+))?$/) ?? [];
+  const [, name, project] = text.match(/^plait logs (?!NAME)(\w\S*(?: \w\S*)*)(?: --tail \d+)?(?: --project (\S+))?$/) ?? [];
   return name ? html`<a href=${logsOf(name, project)} title="Show the logs"><code>${text}</code></a>` : html`<code>${text}</code>`;
 }
 

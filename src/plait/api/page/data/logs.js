@@ -20,6 +20,8 @@ function asText(text) {
   });
 }
 
+const sourceOf = ({ container, host }) => asText(`${container}@${host}`);
+
 /** Return a date with the browser's zone, in which all times are shown. The server would assume its own. */
 function withZone(text) {
   const [, day, hour = "00", minute = ":00"] = text.match(LOCAL_TIME) ?? [];
@@ -46,8 +48,7 @@ class Lines {
     [this.#known, this.#unfinished] = [new Map(this.#latest), new Map()];
   }
 
-  add({ container, host, stream, text }) {
-    const source = asText(`${container}@${host}`);
+  add(source, { stream, text }) {
     for (const line of text.match(/[^\n]*\n|[^\n]+/g) ?? []) {
       const [stamp = "", time = ""] = line.match(STAMP) ?? [];
       const begun = this.#unfinished.get(source + stream);
@@ -82,7 +83,7 @@ class Lines {
 
 /**
  * Follow logs through restarts and outages, and begin anew when `version` changes. Return the last `limit` `lines`,
- * whether earlier ones exist (`isCut`), the `failures` of single logs, and the `error` of the whole request.
+ * whether earlier ones exist (`isCut`), failing health `checks`, the `failures` of single logs, and the `error` of the whole request.
  */
 export function useLogs({ name, project, limit, since = "" }, version) {
   const lines = useMemo(() => new Lines(limit), [name, project, limit, since, version]);
@@ -91,20 +92,22 @@ export function useLogs({ name, project, limit, since = "" }, version) {
   async function follow(signal) {
     // A duration counts from each request, and would leave a gap after an outage.
     const start = since && (lines.state.lines[0]?.time || withZone(since));
-    const query = { name, project, tail: limit + 1, since: start, follow: true, restarts: true, timestamps: true };
-    const path = `logs?${new URLSearchParams(Object.entries(query).filter(([, value]) => value))}`;
-    const [found, failures] = [{}, new Set()];
+    const query = { project, tail: limit + 1, since: start, follow: true, restarts: true, timestamps: true };
+    const fields = [...name.split(/\s+/).map((each) => ["name", each]), ...Object.entries(query)];
+    const path = `logs?${new URLSearchParams(fields.filter(([, value]) => value))}`;
+    const [found, failures, checks] = [{}, new Set(), new Map()];
     let timer = null;
     function draw() {
       clearTimeout(timer);
       timer = null;
-      if (!signal.aborted) setState({ of: lines, ...found, failures: [...failures].slice(-20), ...lines.state });
+      if (!signal.aborted) setState({ of: lines, ...found, failures: [...failures].slice(-20), checks: [...checks], ...lines.state });
     }
     lines.resume();
     try {
       for await (const [type, data] of stream(path, signal)) {
         if (type === "start") [found.notes, lines.isSingle] = [data.notes, data.is_single];
-        if (type === "text") lines.add(data);
+        if (type === "text") lines.add(sourceOf(data), data);
+        if (type === "check") checks.set(sourceOf(data), { ...data, output: data.output.trim().split(/\r?\n/).map(asText).join("\n") });
         if (type === "failure") failures.add(data.detail);
         if (type === "recovery") failures.delete(data.detail);
         timer ??= setTimeout(draw, DRAW_MS);

@@ -37,6 +37,7 @@ function ofOther(cluster, [problem]) {
 
 const KINDS = {
   cluster: () => ({ title: "The cluster" }),
+  "http route": (cluster, [problem]) => ({ title: `Site ${cluster.label(problem)}` }),
   host(cluster, [{ name }]) {
     const host = cluster.named("host", name);
     const state = host && host.state !== "ok" ? host.state : "degraded";

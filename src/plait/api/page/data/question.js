@@ -9,7 +9,7 @@ export function requestOf(cluster, { from, to, port, protocol }) {
   try {
     const sender = endpoint(cluster, from);
     const isOutside = !sender && ADDRESS.test(from);
-    const { owner, ends, ...more } = isOutside ? fromOutside(cluster, from, to) : fromInside(cluster, sender, from, to);
+    const { owner, ends, ...more } = isOutside ? fromOutside(cluster, from, to) : fromInside(cluster, sender ?? stopped(cluster, from, to), from, to);
     const project = owner?.project ?? cluster.project ?? cluster.projects[0] ?? "default";
     const options = Object.entries({ ...more, port, protocol }).filter(([, value]) => value);
     const flags = options.flatMap(([option, value]) => [`--${option.replace("_", "-")}`, value]);
@@ -20,8 +20,10 @@ export function requestOf(cluster, { from, to, port, protocol }) {
   }
 }
 
+/** Return a sender that has no port. The server knows whether it is a stopped container or a typo. */
+const stopped = (cluster, name, to) => ({ name, addresses: [], project: cluster.project ?? endpoint(cluster, to)?.project ?? "default" });
+
 function fromInside(cluster, sender, from, to) {
-  if (!sender) throw new Error(`there is no endpoint '${from}': choose one from the list, or an external address`);
   const named = (kind) => cluster.named(kind, to, sender.project);
   const containers = containersOf(cluster, to).filter((each) => each.project === sender.project || each.name !== to);
   const receiver = named("port") ?? named("service") ?? containers[0];
@@ -53,7 +55,8 @@ function endpoint(cluster, text) {
 /** Return a port of each project that has a container or a service of Compose like this, under that name. */
 function containersOf(cluster, text) {
   const found = cluster.all("port").flatMap((port) => {
-    const name = [port.container, port.workload].find((each) => each && [each, `${port.project}/${each}`].includes(text));
+    const names = [port.container, port.workload, port.workload?.split("/").at(-1)];
+    const name = names.find((each) => each && [each, `${port.project}/${each}`].includes(text));
     return name ? [[port.project, { ...port, name }]] : [];
   });
   return [...new Map(found).values()];

@@ -13,13 +13,17 @@ const placementsOf = (cluster) =>
   cluster.all("application").flatMap(({ name, project, placement }) =>
     Object.keys(placement).map((service) => ({ project, workload: `${name}/${service}` })),
   );
-/** Return the service of an application's problem, whose object ends in ":SERVICE[@HOST]". */
-const serviceOf = ({ kind, object }) => kind === "application" && object.split(/[:@]/)[1];
-/** Return a row for each service with a problem, because a container that has ended has no port. */
+/** Return the APPLICATION/SERVICE or container of a problem. An application's object ends in ":SERVICE[@HOST]". */
+function workloadOf({ kind, name, object }) {
+  const service = kind === "application" && object.split(/[:@]/)[1];
+  return service ? `${name}/${service}` : kind === "container" && name;
+}
+/** Return a row for each problem of a service or a container, because a container that has ended has no port. */
 const failingOf = (cluster) =>
   cluster.problems
-    .filter((problem) => serviceOf(problem) && cluster.covers(problem))
-    .map((problem) => ({ project: problem.project, workload: `${problem.name}/${serviceOf(problem)}` }));
+    .filter((problem) => workloadOf(problem) && cluster.covers(problem))
+    .map((problem) => ({ project: problem.project, workload: workloadOf(problem) }));
+const nameOf = (row) => row.workload ?? row.container;
 /** Return a row for each service of the listing, which also has the stopped ones of adopted projects. */
 const servicesOf = (listed) =>
   listed.flatMap(({ name, project, services }) => services.map(({ service }) => ({ project, workload: `${name}/${service}` })));
@@ -37,7 +41,7 @@ export function Applications({ cluster, folded, matches }) {
   const listed = value?.items ?? [];
   const named = [...placementsOf(cluster), ...failingOf(cluster), ...servicesOf(listed)];
   const failing = new Set(failingOf(cluster).map((row) => joined(row.project, row.workload)));
-  const isFailing = (row) => row.state === "error" || failing.has(joined(row.project, row.workload));
+  const isFailing = (row) => row.state === "error" || failing.has(joined(row.project, nameOf(row)));
   const members = failingFirst([...unitsOf(containersOf(cluster).filter(isFound)), ...named.filter(matches)], isFailing);
   const cards = (Card, rows, titleOf) =>
     [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
@@ -72,12 +76,10 @@ function placementCells({ placement, modes }, service, running) {
 
 /** Return a service's name as a link to its logs, with a mark for each of its problems. */
 function serviceCell(cluster, row, service) {
-  const isOwn = (problem) =>
-    serviceOf(problem) === service && problem.name === composeOf(row) && problem.project === row.project;
+  const isOwn = (problem) => workloadOf(problem) === nameOf(row) && problem.project === row.project;
   const mark = ({ severity, text }) =>
     html`<span class="named" title=${text}><${Mark} state=${severity === "error" ? "error" : "degraded"} /></span>`;
-  const logs = logsOf(composeOf(row) ? `${composeOf(row)}/${service}` : service, row.project);
-  return html`<span class="named"><b><a href=${logs} title="Show the logs">${service}</a></b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
+  return html`<span class="named"><b><a href=${logsOf(nameOf(row), row.project)} title="Show the logs">${service}</a></b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
 }
 
 /** Return a service's containers: links to those with a port, and the names of the others. */
@@ -97,7 +99,7 @@ function containersCell(withPort, { containers = [], stopped = [], differs = [] 
 const some = (names) => names.slice(0, 4).join(", ") + (names.length > 4 ? ` and ${names.length - 4} more` : "");
 
 function Application({ cluster, listed, rows, title }) {
-  const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
+  const services = [...Map.groupBy(rows, (port) => nameOf(port).replace(/^.*\//, ""))];
   const [{ project }] = rows;
   const application = cluster.named("application", composeOf(rows[0]), project);
   const facts = listed.find((each) => each.name === composeOf(rows[0]) && each.project === project)?.services ?? [];
@@ -114,7 +116,7 @@ function Application({ cluster, listed, rows, title }) {
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
     return [
-      serviceCell(cluster, rows[0], name),
+      serviceCell(cluster, members[0], name),
       containersCell(containers, own),
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
       ...(application ? [...placementCells(application, name, runs_on), data_on.join(", ")] : [distinct([...hosts, ...runs_on]).join(", ")]),
@@ -144,10 +146,11 @@ function Sites({ cluster, rows, title }) {
     html`<${Links} rows=${cluster.behind(site)} limit=${4} />`,
     site.allow && `${clients(site)}${site.users.length ? ", with a password" : ""}`,
     stateOf(site),
+    Number.isInteger(site.error_percent) && `${site.error_percent} %`,
     site.expires?.slice(0, 10),
   ];
   return html`<${Card} title=${title} about="served by HTTPS" cells=${cells} ...${useListed(rows, "http-routes")}
-    heads=${["Name", "Served by", "Visitors", "State", "Certificate expires"]} />`;
+    heads=${["Name", "Served by", "Visitors", "State", "Recent 5xx", "Certificate expires"]} />`;
 }
 
 function Devices({ cluster, rows, title }) {

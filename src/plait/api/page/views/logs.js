@@ -35,6 +35,7 @@ export function LogScreen({ address, cluster }) {
     <${Failure} error=${log.error} />
     ${log.failures?.map((message) => html`<${Failure} error=${{ message }} />`)}
     ${log.notes?.map((text) => html`<${Note} text=${text} />`)}
+    ${log.checks?.length > 0 && html`<${Checks} checks=${log.checks} />`}
     ${lines.length > 0 && html`<${Lines} key=${filter} lines=${lines} hasSource=${!log.isSingle} />`}
     ${name && html`<footer class="quiet">${summaryOf(log, lines)}${log.isCut && html`<${Earlier} limit=${limit} />`}</footer>`}
   </main>`;
@@ -47,6 +48,15 @@ function summaryOf({ lines: all, error }, lines) {
     (!error || all.length) && (lines.length < all.length ? `${lines.length} of ${count}` : count),
     error ? isTransient(error) && "trying again" : "following",
   );
+}
+
+function Checks({ checks }) {
+  return html`<section class="card checks" aria-label="Health checks" tabindex="0">
+    ${checks.map(
+      ([source, { at, exit_code, output }]) => html`<h3>The health check of ${source} failed at ${dated(at)} (exit code ${exit_code})</h3>
+        <samp class="mono">${output || "(no output)"}</samp>`,
+    )}
+  </section>`;
 }
 
 function Earlier({ limit }) {
