@@ -4,6 +4,8 @@ Source: RFC 4271, 4 (messages, attributes); RFC 4760, 3 and 8 (other families); 
 """
 
 import socket
+import threading
+import time
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -26,7 +28,7 @@ class Speaker:
     """Speaks with the GoBGP at `daemon`, as the neighbour `own`. `vni` is its network's."""
 
     def __init__(self, own: str, daemon: str, vni: int, port: int = PORT, hold_s: int = 90) -> None:
-        """It sends no keepalives, so only a session with `hold_s` 0 lasts."""
+        """Without `keep_alive`, only a session with `hold_s` 0 lasts."""
         self._own = ip_address(own).packed
         self._vni = vni
         self._end = socket.create_connection((daemon, port), source_address=(own, 0))
@@ -37,23 +39,49 @@ class Speaker:
             self._say(_KEEPALIVE, b"")
 
     def announce(
-        self, mac: str, *, vni: int = 0, record: bytes = b"", missing: int = 0, target: str = ""
+        self,
+        mac: str,
+        *,
+        vni: int = 0,
+        record: bytes = b"",
+        missing: int = 0,
+        target: str = "",
+        next_hop: str = "",
+        as_path: tuple[int, ...] = (),
+        originator: str = "",
+        marks: tuple[str, ...] = (),
     ) -> None:
         """Announce `mac` from here, with another `vni` or `target` if one is given.
 
-        So many bytes of the route are `missing` at its end.
+        So many bytes of the route are `missing` at its end. `marks` are further targets.
         """
         rd, segment, tag = pack("!H4sH", 1, self._own, 1), bytes(10), bytes(4)
         has = bytes((48,)) + bytes.fromhex(mac.replace(":", "")) + bytes((0,))
         route = rd + segment + tag + has + (vni or self._vni).to_bytes(3, "big")
         route = bytes((2, len(route))) + route[: len(route) - missing]
-        reach = pack("!HBB", 25, 70, 4) + self._own + b"\0" + route
-        attributes = _attribute(_WELL_KNOWN, 1, b"\0") + _attribute(_WELL_KNOWN, 2, b"")
+        reach = pack("!HBB", 25, 70, 4) + ip_address(next_hop or self._own).packed + b"\0" + route
+        sequence = pack(f"!BB{len(as_path)}H", 2, len(as_path), *as_path) if as_path else b""
+        attributes = _attribute(_WELL_KNOWN, 1, b"\0") + _attribute(_WELL_KNOWN, 2, sequence)
+        if originator:
+            attributes += _attribute(_OPTIONAL, 9, ip_address(originator).packed)
         attributes += _attribute(_WELL_KNOWN, 5, pack("!I", 100)) + _attribute(_OPTIONAL, 14, reach)
-        attributes += _attribute(_OPTIONAL_TRANSITIVE, 16, _target(target or f"{ASN}:{self._vni}"))
+        attributes += _attribute(
+            _OPTIONAL_TRANSITIVE, 16, b"".join(map(_target, (target or f"{ASN}:{self._vni}", *marks)))
+        )
         if record:
             attributes += _attribute(_OPTIONAL_TRANSITIVE, 255, record)
         self._say(_UPDATE, pack("!HH", 0, len(attributes)) + attributes)
+
+    def keep_alive(self) -> None:
+        """Send a keepalive each second, until the connection ends."""
+
+        def send() -> None:
+            with suppress(OSError):
+                while True:
+                    self._say(_KEEPALIVE, b"")
+                    time.sleep(1)
+
+        threading.Thread(target=send, daemon=True).start()
 
     def notify(self, code: int, subcode: int) -> None:
         self._say(_NOTIFICATION, bytes((code, subcode)))
@@ -73,12 +101,15 @@ class Speaker:
         self._end.sendall(bytes((255,)) * 16 + pack("!HB", 19 + len(body), kind) + body)
 
 
-def speaker_on(own: LabHost, host: LabHost, vni: int) -> Speaker:
-    """Return a neighbour of a host's border, once its GoBGP takes the connection."""
+def speaker_on(own: LabHost, host: LabHost, vni: int, *, hold_s: int = 0) -> Speaker:
+    """Return a neighbour of a host's border, once its GoBGP takes the connection.
+
+    With `hold_s` 0, GoBGP 3.10 ends the session when it sends a route, because the write times out at once.
+    """
 
     def attempt() -> Speaker | None:
         with suppress(ConnectionError):
-            connect = partial(Speaker, own.address, host.address, vni, BGP_PORT, hold_s=0)
+            connect = partial(Speaker, own.address, host.address, vni, BGP_PORT, hold_s=hold_s)
             speaker = netns.inside(own.namespace, connect)
             return speaker if speaker.is_greeted() else None
         return None

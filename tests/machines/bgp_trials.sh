@@ -12,7 +12,11 @@ all_trials() {
     a_moved_container_is_reached
     both_hosts_report_a_duplicate
     walk $guide '^## Use route reflectors'
+    the_provider_admits_frrs_addresses
+    walk $guide '^## (Use an eBGP|Run FRR)'
     a_dead_host_disturbs_no_other
+    frr_has_its_port_after_the_boot
+    a_closed_port_is_reported
     a_dead_hosts_container_is_replaced
     no_request_crossed_the_wire
     walk $guide '^## Undo it'
@@ -90,6 +94,27 @@ a_dead_host_disturbs_no_other() {
     await_boot h2
     on h2 <<<'plait status --wait 120; cd shop; docker compose up -d api'
     on_each 'h1 h5' "$(in_client) ping -c 3 -w 60 10.1.0.10"
+}
+
+the_provider_admits_frrs_addresses() {
+    on_wire nft 'insert rule bridge provider from_hosts arp saddr ip { 192.0.2.112, 203.0.113.2 } accept
+        insert rule bridge provider from_hosts ip saddr { 192.0.2.112, 203.0.113.2 } accept'
+}
+
+frr_has_its_port_after_the_boot() {
+    eventually h2 'ss -4Hltnp sport = :179 | grep -w bgpd'
+    eventually h6 'ping -c 1 -W 1 203.0.113.2'
+    all_is_well "$docker_hosts"
+}
+
+a_closed_port_is_reported() {
+    say "the wire drops the VXLAN to h5"
+    on_wire nft 'add table bridge cut; add chain bridge cut wire { type filter hook forward priority -1; }
+        add rule bridge cut wire ip daddr 192.0.2.15 udp dport 4789 drop'
+    eventually h1 "plait status | grep 'tunnels to VTEP 192.0.2.15'"
+    eventually h5 "plait status | grep 'tunnels to VTEP 192.0.2.11'"
+    on_wire nft 'delete table bridge cut'
+    all_is_well "$docker_hosts"
 }
 
 a_dead_hosts_container_is_replaced() {

@@ -3,7 +3,7 @@
 The codes are those of `features/border/faults.py`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from plait.model.entities import Health, LiveHost, Network
 from plait.model.routing.routers import Router
@@ -13,7 +13,7 @@ WITHOUT_ROUTES = (
     *("bgp-daemon", "bgp-neighbor-down", "bgp-wrong-as", "bgp-neighbor-unused"),
     *("bgp-route-limit", "border-path"),
 )
-REFUSED_ROUTE = "bgp-route-refused"
+REFUSED_ROUTE, MALFORMED, SILENT = "bgp-route-refused", "announcement-refused", "border-tunnels-silent"
 
 
 def has_evpn_plane(health: Health) -> bool:
@@ -21,9 +21,11 @@ def has_evpn_plane(health: Health) -> bool:
     return any(name == "reach by evpn" for name, _ in health.components)
 
 
-def tunnel_fault(health: Health) -> str:
-    """Return why no packet crosses a host's border, whatever its routes are; "" if one may."""
-    faults = (problem.text for problem in health.problems if problem.code in WITHOUT_TUNNELS)
+def tunnel_fault(health: Health, vteps: Collection[str] = ()) -> str:
+    """Return why no packet crosses a host's border, or none to any of these VTEPs; "" if one may."""
+    faults = [problem.text for problem in health.problems if problem.code in WITHOUT_TUNNELS]
+    silent = {problem.subject: problem.text for problem in health.problems if problem.code == SILENT}
+    faults += [silent[vtep] for vtep in vteps] if silent.keys() >= {*vteps} else []
     return next((f"host {health.host!r} reports: {text}" for text in faults), "")
 
 
@@ -35,6 +37,7 @@ def route_faults(health: Health, host: LiveHost | None, segments: Iterable[Netwo
         for problem in health.problems
         if problem.code in WITHOUT_ROUTES
         or (problem.code == REFUSED_ROUTE and problem.subject.partition("@")[0] in subjects)
+        or (problem.code == MALFORMED and problem.text.startswith("route "))
     ]
     if faults or host is None or host.border or has_evpn_plane(health):
         return faults

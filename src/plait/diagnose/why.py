@@ -247,21 +247,23 @@ async def _from_foreign(
         verdict.denial = (arrival.judgement, attempt) if arrival.is_denied and not closed else None
         if place := beyond.location_of(origin, address):
             verdict.notes = (f"{address} counts as a machine behind {place}, whose own rules are unknown",)
-        is_announced = any(address in foreign.endpoint.ips for foreign in beyond.endpoints)
-        has_route = is_announced or (isinstance(origin.segment, Router) and bool(origin.vteps))
-        verdicts.append(
-            await _with_border_faults(records, verdict, port, [] if has_route else [origin.segment])
-        )
+        vteps = [foreign.host.vtep for foreign in beyond.endpoints if address in foreign.endpoint.ips]
+        unrouted = [] if vteps or (isinstance(origin.segment, Router) and origin.vteps) else [origin.segment]
+        verdicts.append(await _with_border_faults(records, verdict, port, unrouted, vteps or origin.vteps))
     return verdicts
 
 
 async def _with_border_faults(
-    records: QuestionRecords, answer: WhyVerdict, port: Port, unrouted: Sequence[Network | Router]
+    records: QuestionRecords,
+    answer: WhyVerdict,
+    port: Port,
+    unrouted: Sequence[Network | Router],
+    vteps: Sequence[str] = (),
 ) -> WhyVerdict:
     """Add the faults at the border of a port's host. `unrouted`: the segments in which it lacks the route."""
     notes, reason = [*answer.notes], answer.reason
     for health in (await records.healths(filter(None, [port.host]))).values():
-        if fault := tunnel_fault(health):
+        if fault := tunnel_fault(health, vteps):
             notes += [fault] if reason else []
             reason = reason or fault
         elif unrouted:
@@ -277,7 +279,9 @@ async def _with_faults_towards_border(records: QuestionRecords, answer: WhyVerdi
     path, stored = there.path, answer.stored
     holders = ConnectionCheck(stored, {}).holders(path.hops)
     if path.elsewhere is not None or (holders and all(map(is_foreign, holders))):
-        return await _with_border_faults(records, answer, there.sender, [])
+        hosts = filter(None, (stored.hosts.get(holder.host or "") for holder in holders))
+        vteps = [end.vtep for end in (hosts if path.elsewhere is None else path.elsewhere.via)]
+        return await _with_border_faults(records, answer, there.sender, [], vteps)
     if answer.passes or holders:
         return answer
     networks = filter(None, (stored.networks.get(id) for id, _ in path.hops))

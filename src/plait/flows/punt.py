@@ -63,6 +63,7 @@ class Punt(IntEnum):
     DIRECT_ECHO = 65
     FOREIGN_CLAIM = 70
     FOREIGN_HOP = 71
+    FOREIGN_ECHO = 72
 
 
 def packets_per_s(id: int, rate: int, *, burst: int = 0) -> Meter:
@@ -102,7 +103,7 @@ _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
         *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL, Punt.SCREENED),
-        *(Punt.FOREIGN_CLAIM, Punt.FOREIGN_HOP, Punt.UNKNOWN_VTEP),
+        *(Punt.FOREIGN_CLAIM, Punt.FOREIGN_HOP, Punt.FOREIGN_ECHO, Punt.UNKNOWN_VTEP),
     )
 )
 
@@ -141,7 +142,8 @@ UNKNOWN_VTEP_METER = packets_per_s(Punt.UNKNOWN_VTEP, 10)
 
 FOREIGN_CLAIMS_METER = packets_per_s(Punt.FOREIGN_CLAIM, 500)
 FOREIGN_HOPS_METER = packets_per_s(Punt.FOREIGN_HOP, _USUAL_PACKETS_PER_S)
-"""On hosts with a border: the meters for foreign ARP and ND, and for packets that wait for these."""
+FOREIGN_ECHOES_METER = packets_per_s(Punt.FOREIGN_ECHO, _USUAL_PACKETS_PER_S)
+"""On hosts with a border: the meters for foreign ARP and ND, for packets that wait for these, for echoes."""
 
 METERS: tuple[Meter, ...] = (
     *METER_OF.values(),

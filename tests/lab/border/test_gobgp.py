@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import closing
+from typing import Any
 
 import pytest
 from tests.contract.bgp_speaker import speaker_on
@@ -51,12 +52,43 @@ def test_gobgp_imports_only_shared_targets_and_the_limit_ends_no_session(alone: 
         assert MACS[4] not in plait(alone, "network foreign web")[1]
         do(alone, "network unshare later")
         wait_prints(alone, "network foreign web", MACS[4])
+        wait_prints(alone, "status", "its route target is 65000:1100")
+        speaker.announce(MACS[1], vni=200, target="65000:1100")
         wait_prints(alone, "status", "all is well")
         listening = [line.split()[3] for line in host.run("ss", "-Hltnp").splitlines() if "gobgpd" in line]
         assert listening == [f"{host.address}:179"]
 
         speaker.notify(6, 2)
         wait_prints(alone, "status", "(it sent notification 6/2, administrative shutdown)")
+
+
+@pytest.mark.slow
+def test_each_rejected_route_is_reported_until_it_is_corrected(alone: Lab) -> None:
+    host, target = alone.host("h1"), "4200000001:7"
+    cases: dict[str, dict[str, Any]] = {
+        "its AS path has this cluster's AS 65000": {"as_path": (65009, 65000), "next_hop": "192.0.2.71"},
+        "its originator has this host's BGP identifier": {
+            "originator": host.address,
+            "next_hop": "192.0.2.72",
+        },
+        "its next hop is this host's own address": {"next_hop": host.address},
+        "224.0.0.5 is not a unicast address": {"next_hop": "224.0.0.5"},
+    }
+    do(alone, "subnet create 10.1.0.0/24 --network web")
+    alone.endpoint("one", network="web", host="h1")
+    with closing(speaker_on(alone.host("h2"), host, 100, hold_s=9)) as speaker:
+        speaker.keep_alive()
+        for mac, attributes in zip(MACS, cases.values(), strict=False):
+            speaker.announce(mac, target=target, **attributes)
+        for mac, reason in zip(MACS, cases, strict=False):
+            for command in ("status", "why one 10.1.0.77"):
+                wait_prints(alone, command, reason)
+            assert [reason in row["refused"] for row in host.ask("bgp_routes") if row["mac"] == mac] == [True]
+        assert [(row["accepted"], row["refused"]) for row in host.ask("bgp_neighbours")] == [(0, 4)]
+        for mac in MACS[1:4]:
+            speaker.announce(mac, target=target)
+        speaker.announce(MACS[0], target="65000:9", vni=9)  # Now it is another network's.
+        wait_prints(alone, "status", "all is well")
 
 
 def test_a_wrong_as_is_recognized(alone: Lab) -> None:

@@ -16,7 +16,7 @@ from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.health import fault_kinds
-from plait.model.health.faults import Fault
+from plait.model.health.faults import Fault, FaultKind
 from plait.model.messages import Message
 from plait.model.networks.ipv6_mtu import too_small_for_ipv6
 from plait.model.spelling import rounded_time_text
@@ -38,7 +38,7 @@ _NOT_ALIVE = "other hosts answer this one only while they count it as alive: its
 
 async def tunnels(facts: Facts) -> Results:
     """Each transport carries packets to each other host, and back."""
-    for finding in (*_missing_transports(facts), *_other_families(facts)):
+    for finding in (*_missing_transports(facts), *_other_families(facts), *_border(facts)):
         yield finding
     paths = await _paths(facts)
     yield f"{counted(len(paths), 'other host')} probed in both directions"
@@ -207,6 +207,20 @@ async def _dropped(facts: Facts, fault: Fault, *tunnels: Tunnel) -> Finding:
     if facts.is_userspace():
         return Finding(fault)
     return await firewall.lost_between_hosts(facts, fault, *map(of_tunnel, tunnels))
+
+
+def _border(facts: Facts) -> Iterator[Finding | str]:
+    """Yield the results of the agent's own probes across the border."""
+    if isinstance(facts.agent, Exception) or (border := facts.agent.get("border")) is None:
+        return
+    yield f"{counted(len(border['probed']), 'VTEP')} beyond the border probed by the agent"
+    if unchecked := border["unchecked"]:
+        yield (
+            f"UDP port 4789 to {some('VTEP', unchecked)} is unchecked: that needs Plait 0.6.0 there, "
+            "and an endpoint of the same network or router here"
+        )
+    for code, text, remedy in border["faults"]:
+        yield Finding(Fault(FaultKind(code, "", ""), Message.ending_in(text, remedy).problem, remedy))
 
 
 def _missing_transports(facts: Facts) -> Iterator[Finding]:

@@ -7,5 +7,7 @@
                                                                      --> reports.py --> store
 
 `agent.py` joins these. Routes and GoBGP's API are those of the reach plane `evpn` (`reach/evpn`).
+`rejected.py` finds the routes that GoBGP rejects, and `probes.py` the tunnels that carry no packets.
+`routing_daemons.py` decides whether GoBGP may listen.
 `states.py` has the notices of `plait status` that concern no single host.
 """

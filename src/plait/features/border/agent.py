@@ -18,6 +18,7 @@ from plait.features.border.model import BgpNeighbour, Border
 from plait.features.border.neighbours import ForeignNeighbours
 from plait.features.border.options import BorderOptions
 from plait.features.border.port import BorderPort
+from plait.features.border.probes import BorderProbes
 from plait.features.border.reports import BorderReports
 from plait.features.border.unlearned import UnlearnedNetworks
 from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records
@@ -220,6 +221,7 @@ def parts(driver: Driver) -> Iterator[Part]:
     if driver.has_agent:
         yield HostBorder(driver)
         yield BorderPort(driver.engine, driver.vtep, driver.config)
+        yield BorderProbes(driver.engine, driver.switch)
         yield BorderReports(driver.engine, driver.store)
         yield BorderAnnouncements(driver.engine, driver.switch.put_out)
         yield ForeignNeighbours(driver.engine, driver.switch.put_out)

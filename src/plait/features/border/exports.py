@@ -9,8 +9,9 @@ from plait.features.border.moves import outranking_sequence
 from plait.features.border.view import OwnAddress, own_addresses, stretching_routers
 from plait.model.entities import Port
 from plait.model.networks.flooding import REQUESTS
-from plait.model.routing.route_targets import ANNOUNCES_ALL, RETURNED
+from plait.model.routing.route_targets import ANNOUNCES_ALL, ECHOES, RETURNED
 from plait.model.routing.routers import router_mac
+from plait.model.routing.topology import host_prefix
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
 from plait.model.view.view import View
@@ -35,7 +36,7 @@ def own_routes(
         addresses = [*own_addresses(view, id)]
         if segment.is_open and addresses:
             rd, vni, targets = distinguishers.of(segment.vni), segment.vni, segment.exports
-            marks = frozenset(() if _needs_requests(view, id) else (ANNOUNCES_ALL,))
+            marks = {ECHOES} if _needs_requests(view, id) else {ECHOES, ANNOUNCES_ALL}
             yield FloodRoute(rd=rd, vni=vni, vtep=vtep, targets=targets | marks)
             returned = returned_in(id)
             sequences = _sequences(view, id, addresses, returned)
@@ -46,11 +47,13 @@ def own_routes(
                 )
         for subnet in segment.routed:
             for prefix in {prefix for own in addresses if own.ip for prefix in subnet.prefixes(own.ip)}:
+                # A switch may reinstall a route whose targets change, and no traffic needs the gateway's.
+                marks = {ECHOES} if prefix == host_prefix(subnet.gateway) else set()
                 yield PrefixRoute(
                     rd=distinguishers.of(subnet.vni),
                     vni=subnet.vni,
                     vtep=vtep,
-                    targets=subnet.exports,
+                    targets=subnet.exports | marks,
                     prefix=prefix,
                     mac=router_mac(vtep),
                 )

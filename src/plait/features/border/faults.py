@@ -33,6 +33,9 @@ from plait.model.view.view import View
 if TYPE_CHECKING:
     from plait.features.border.imports import Refusal
 
+MAX_OF_KIND = 5
+"""The limit for each kind, so that a fabric can't crowd out the host's other faults."""
+
 ADDRESS_MISSING = FaultKind(
     "border-address-missing",
     "no device has its border address {address}",
@@ -64,6 +67,13 @@ PATH = FaultKind(
     "the path of the border's tunnels from {address} can't be set up ({reason})",
     "check that ovs-vswitchd runs, and that 'nft list ruleset' works",
     subject="{address}",
+)
+TUNNELS_SILENT = FaultKind(
+    "border-tunnels-silent",
+    "the border's tunnels to VTEP {vtep} carry no packets, in one direction or both",
+    "open UDP port 4789 between {address} and {vtep} in all firewalls, and run 'plait status' there",
+    explained_by=("border-address-missing", "border-port", "border-path"),
+    subject="{vtep}",
 )
 SMALL_MTU = FaultKind(
     "border-small-mtu",
@@ -194,6 +204,17 @@ def no_session(
     return fault.with_remedy(f"{fault.remedy}; if it expects {source}, set option border_address to that")
 
 
+def without_listener(fault: Fault, vtep: str) -> Fault:
+    """Return the fault of a session, on a host whose GoBGP leaves the BGP port to another program."""
+    if fault.kind is not NEIGHBOUR_DOWN:
+        return fault
+    return fault.with_remedy(
+        f"{fault.remedy}; this host leaves that port to its own routing daemon, so the neighbor has to "
+        f"listen (or keep that daemon from listening at {vtep}, and kill gobgpd); if that daemon has a "
+        "session with it, too, set option border_address to a further address"
+    )
+
+
 def shared_address(view: View, address: str | None) -> Iterator[Fault]:
     """Yield a fault for each other host with this `border_address`, as after a copied configuration.
 
@@ -245,13 +266,15 @@ def refused_routes(refusals: "Iterable[Refusal]", owners: Mapping[str, Network |
     """Yield a fault for each VTEP with unusable routes for a segment, then a notice for each other VRF."""
     by_vtep: dict[tuple[str, str], Fault] = {}
     by_vrf: dict[tuple[str, int], Fault] = {}
-    for id, vtep, reason, wildcard, vni, targets in sorted(refusals):
+    for id, vtep, reason, wildcard, vni, targets, remedy in sorted(refusals):
         owner = owners[id]
         if isinstance(owner, Router) and _are_of_other_vrf(targets, owner):
             by_vrf[id, vni] = OTHER_VRF(router=owner.name, vni=vni, own=owner.vni, target=targets[0])
             continue
         fault = REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
-        if wildcard:
+        if remedy:
+            fault = fault.with_remedy(remedy)
+        elif wildcard:
             fault = fault.with_remedy(f"add its target, or '{wildcard}' for all leaves")
         elif vni:
             fault = fault.with_remedy(_vni_remedy(owner, vni))

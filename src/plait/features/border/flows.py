@@ -5,6 +5,7 @@ cluster announces to its BGP neighbours. A host without a BGP neighbour has none
 
     CLASSIFY      from the border's tunnel port, from a VTEP that has announced the VNI --> BORDER
     BORDER        from a MAC or an address of this cluster --> drop
+                  another cluster's echo --> back; this host's own --> the agent
                   an ARP or ND request for an address on this host --> ANSWER
                   gratuitous ARP or an unsolicited neighbour advertisement --> the agent
                   any other request --> L2, which copies it to the ports with unknown addresses
@@ -81,7 +82,7 @@ from plait.flows.matches import (
 from plait.flows.packet import BROADCAST_MAC
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
-from plait.flows.punt import FOREIGN_CLAIMS_METER, Punt, meter_of_asker, punt
+from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_ECHOES_METER, Punt, meter_of_asker, punt
 from plait.flows.registers import (
     FROM_TUNNEL,
     NETWORK,
@@ -99,7 +100,9 @@ from plait.model.routing.routers import router_mac, segment_between
 from plait.model.routing.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
+from plait.wire.internet import ETH_EXPERIMENTAL, ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
+    IN_PORT,
     WHOLE_PACKET,
     apply,
     clone,
@@ -111,6 +114,7 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.instructions import meter
 from plait.wire.openflow.oxm import Value, match
+from plait.wire.tunnel_probe import ECHO_MAC, MAC
 
 _REPLIES = (ARP_REPLY, ADVERTISEMENT)
 _MARKER_MACS = (CHAINED_MAC, FROM_OUTSIDE_MAC)
@@ -225,6 +229,10 @@ def _tunnel_flows(lens: Lens, border: Border, segment: Network) -> Iterator[Flow
         yield priority.flow(match(**in_segment), goto(Table.L2) if border.is_of_plane else b"")
     if border.is_of_plane:
         return
+    reflect = set_field("eth_dst", MAC) + output(IN_PORT)
+    report = punt(Punt.FOREIGN_ECHO, ETHERNET_HEADER_BYTES, meter=FOREIGN_ECHOES_METER)
+    for mac, actions in ((ECHO_MAC, reflect), (MAC, report)):
+        yield InBorder.ECHO.flow(match(**in_segment, eth_type=ETH_EXPERIMENTAL, eth_dst=mac), apply(actions))
     for fields in (*ROUTER_ONLY_MATCHES, ANY_SOLICITATION):
         yield InBorder.ROUTER_ONLY.flow(match(**in_segment, **fields), b"")
     check_and_continue = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))

@@ -41,7 +41,7 @@ from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ADVERTISEMENT, ARP_REPLY, ETH_TYPES, Fields, to_vtep
 from plait.flows.pipeline import Table
-from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
+from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_ECHOES_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
 from plait.model.entities import LiveHost
 from plait.model.routing.routers import RouterInterface
@@ -51,9 +51,9 @@ from plait.wire.openflow.oxm import match
 
 
 def meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """Yield the meters that limit foreign ARP and ND, and packets with unresolved next hops, to the agent."""
+    """Yield the meters that limit the agent's foreign ARP, ND and echoes, and unresolved next hops."""
     if (border := lens.get(Border, "")) is not None and not border.is_of_plane:
-        yield from (FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER)
+        yield from (FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, FOREIGN_ECHOES_METER)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:

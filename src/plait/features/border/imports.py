@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from plait.features.border.model import is_routable
+from plait.features.border.model import is_routable, router_id
 from plait.model.entities import Transport
-from plait.model.messages import first_of
+from plait.model.messages import Message, first_of, remedy_of
 from plait.model.routing.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
-from plait.model.routing.route_targets import public_targets
+from plait.model.routing.route_targets import ECHOES, public_targets
 from plait.model.routing.routers import MAX_NEXT_HOPS
 from plait.model.view.records import Change
 from plait.reach.evpn.routes import (
@@ -43,6 +43,7 @@ T = TypeVar("T")
 _RecordId = tuple[type[Foreign], str]
 _Claim = tuple[_RecordId, ForeignVtep | Route]
 """One route's part in a record."""
+_KEEP_NEXT_HOP = "let that router leave the next hop of EVPN routes unchanged"
 
 
 class Underlay(NamedTuple):
@@ -86,6 +87,7 @@ class Refusal(NamedTuple):
     wildcard: str = ""
     other_vni: int = 0
     targets: tuple[str, ...] = ()
+    remedy: str = ""
 
 
 class Imports:
@@ -110,6 +112,7 @@ class Imports:
         self._routes: dict[Key, Route] = {}
         self._by_vtep: dict[str, set[Key]] = defaultdict(set)
         self._of_plait: Counter[str] = Counter()
+        self._relays: Counter[str] = Counter()
         self._used: dict[Key, list[_Claim]] = {}
         self._claims: dict[_RecordId, Counter[Any]] = defaultdict(Counter)
         self._dirty = dict.fromkeys(self.records)
@@ -122,21 +125,44 @@ class Imports:
         if route is not None and self._is_own(route):
             route = None
         former = self._routes.pop(key, None)
-        was_of_plait = {one.vtep: one.vtep in self._of_plait for one in (former, route) if one is not None}
+        both = [one for one in (former, route) if one is not None]
+        roles = {vtep: self._roles(vtep) for one in both for vtep in (one.vtep, _relay_of(one))}
         if former is not None:
             self._by_vtep[former.vtep].remove(key)
-            _count(self._of_plait, former.vtep, -is_of_plait(former))
+            self._note_roles(former, -1)
         if route is not None:
             self._routes[key] = route
             self._by_vtep[route.vtep].add(key)
-            _count(self._of_plait, route.vtep, is_of_plait(route))
+            self._note_roles(route, 1)
         self._judge(key)
-        for vtep, was in was_of_plait.items():
-            # An older cluster marks only some of its routes.
-            for other in self._by_vtep[vtep] if was != (vtep in self._of_plait) else ():
+        for vtep, before in roles.items():
+            for other in self._by_vtep[vtep] if before != self._roles(vtep) else ():
                 self._judge(other)
             if not self._by_vtep[vtep]:
                 del self._by_vtep[vtep]
+
+    def _roles(self, vtep: str) -> tuple[bool, bool]:
+        """One route shows these for all of a VTEP: an older cluster marks only some of its routes."""
+        return vtep in self._of_plait, vtep in self._relays
+
+    def _note_roles(self, route: Route, step: int) -> None:
+        _count(self._of_plait, route.vtep, step * is_of_plait(route))
+        if relay := _relay_of(route):
+            _count(self._relays, relay, step)
+
+    def refusal_of(self, route: Route, rejection: Message) -> Refusal | None:
+        """Return the refusal of a route that GoBGP has rejected; None if it is meant for no segment."""
+        if route.vtep != self.scope.underlay.vtep and route.vtep in self.scope.underlay.members:
+            return None
+        refusal, claims = self._verdict(route)
+        if claims:
+            segment = claims[0][0][1].partition("/")[0]
+            return Refusal(segment, route.vtep, rejection.problem, remedy=remedy_of(rejection))
+        return refusal
+
+    def has_own_target(self, route: Route) -> bool:
+        """Whether a route has the private target of one of this cluster's segments."""
+        return not self._own_targets.isdisjoint(route.targets)
 
     def take_changes(self, *, is_complete: bool, members: Collection[str] | None = None) -> list[Change]:
         """Update `records`, and return the differences. `is_complete`: see rule 3.
@@ -170,26 +196,15 @@ class Imports:
 
     def _is_own(self, route: Route) -> bool:
         vtep, members, _ = self.scope.underlay
-        return route.vtep == vtep or route.vtep in members or not self._own_targets.isdisjoint(route.targets)
+        return route.vtep == vtep or route.vtep in members or self.has_own_target(route)
 
     def _judge(self, key: Key) -> None:
         was_used = key in self._used
         self._release(key)
-        claims: list[_Claim] = []
-        for id, route in self._candidates(key):
-            segment = self._segments[id]
-            wanted = segment.named if route.vtep in self._of_plait else segment.imports
-            if wanted.isdisjoint(with_wildcards(route.targets)):
-                if route.vni == segment.vni:
-                    self.refused.setdefault(key, _mistargeted(id, route, wanted))
-            elif route.vni != segment.vni:
-                self.refused[key] = _in_other_vni(id, route, segment.vni, wanted)
-            elif reason := self._objection(route):
-                self.refused[key] = Refusal(id, route.vtep, reason)
-            else:
-                claims += _claims_of(id, route)
-        if key in self.refused:
-            self.refusals[self.refused[key]] += 1
+        refusal, claims = self._verdict(self._routes[key]) if key in self._routes else (None, [])
+        if refusal is not None:
+            self.refused[key] = refusal
+            self.refusals[refusal] += 1
         if claims and was_used:
             self._use(key, claims)
         elif claims:
@@ -197,13 +212,27 @@ class Imports:
             if all(kind is ForeignVtep or (kind, id) in self.records for (kind, id), _ in claims):
                 self.waiting.move_to_end(key, last=False)  # Its machine was in use, also before a restart.
 
-    def _candidates(self, key: Key) -> Iterator[tuple[str, Route]]:
-        """Yield each shared segment with the route as it would see it."""
-        if (route := self._routes.get(key)) is not None:
-            bridged, prefix = None if isinstance(route, PrefixRoute) else route, routed(route)
-            for id in self._segments:
-                if (seen := prefix if id in self.scope.routers else bridged) is not None:
-                    yield id, seen
+    def _verdict(self, received: Route) -> tuple[Refusal | None, list[_Claim]]:
+        """Judge a route as each shared segment sees it."""
+        bridged, prefix = None if isinstance(received, PrefixRoute) else received, routed(received)
+        refusal, claims = None, list[_Claim]()
+        for id, segment in self._segments.items():
+            if (route := prefix if id in self.scope.routers else bridged) is None:
+                continue
+            wanted = segment.named if route.vtep in self._of_plait or is_of_plait(route) else segment.imports
+            if wanted.isdisjoint(with_wildcards(route.targets)):
+                if route.vni == segment.vni:
+                    refusal = refusal or _mistargeted(id, route, wanted)
+            elif route.vni != segment.vni:
+                refusal = _in_other_vni(id, route, segment.vni, wanted)
+            elif reason := self._objection(route):
+                refusal = Refusal(id, route.vtep, reason)
+            elif route.vtep in self._relays and is_of_plait(route):
+                reason = "a router has replaced its next hop, which was another host of Plait"
+                refusal = Refusal(id, route.vtep, reason, remedy=_KEEP_NEXT_HOP)
+            else:
+                claims += _claims_of(id, route)
+        return refusal, claims
 
     def _use(self, key: Key, claims: list[_Claim]) -> None:
         self._used[key] = claims
@@ -257,6 +286,14 @@ def _count(counter: Counter[T], item: T, step: int) -> None:
         del counter[item]
 
 
+def _relay_of(route: Route) -> str:
+    """Return the router that has made itself the next hop of a host's route, as only type 3 shows; or "".
+
+    A gateway that carries the packets would have sent its own type 3 route instead.
+    """
+    return route.next_hop if isinstance(route, FloodRoute) and is_of_plait(route) else ""
+
+
 def _mistargeted(segment: str, route: Route, wanted: frozenset[str]) -> Refusal:
     theirs, ours = (", ".join(first_of(public_targets(targets), 5)) for targets in (route.targets, wanted))
     wildcard = f"*:{route.vni}"
@@ -273,7 +310,10 @@ def _in_other_vni(segment: str, route: Route, vni: int, wanted: frozenset[str]) 
 
 def _claims_of(segment: str, route: Route) -> Iterator[_Claim]:
     """The many routes of a VTEP make few distinct claims of its record."""
-    vtep = ForeignVtep(segment, route.vtep, isinstance(route, FloodRoute), tuple(sorted(route.targets)))
+    targets = route.targets
+    if ECHOES in targets and not route.rd.startswith(f"{router_id(route.vtep)}:"):
+        targets -= {ECHOES}  # A gateway has passed it on, and might flood an echo to its machines.
+    vtep = ForeignVtep(segment, route.vtep, isinstance(route, FloodRoute), tuple(sorted(targets)))
     yield (ForeignVtep, vtep.id), vtep
     if isinstance(route, MacRoute):
         yield (ForeignMac, f"{segment}/{route.mac}"), route

@@ -1,6 +1,8 @@
 """BGP neighbours, and a host's end of the border."""
 
 import re
+from hashlib import blake2b
+from ipaddress import IPv4Address
 from typing import ClassVar
 
 import msgspec
@@ -72,6 +74,13 @@ def is_routable(address: str) -> bool:
     """Whether another machine can have this address as a BGP speaker or a VTEP."""
     ip = checks.ip(address)
     return not (ip.is_unspecified or ip.is_multicast or ip.is_loopback or ip.is_link_local or ip.is_reserved)
+
+
+def router_id(address: str) -> str:
+    """Return the BGP identifier of a host: its address, or a digest of an IPv6 address (RFC 6286)."""
+    if ":" not in address:
+        return address
+    return str(IPv4Address(b"\x0a" + blake2b(address.encode(), digest_size=3).digest()))
 
 
 def parse_asn(text: str) -> int:

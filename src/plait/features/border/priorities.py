@@ -16,6 +16,8 @@ class InBorder(Priorities, table=Table.BORDER):
     FORGED = Priority(400)
     """A packet from a MAC or an address of this cluster, or one that claims such an address, is dropped. So
     is one from a MAC by which hosts mark packets."""
+    ECHO = Priority(320)
+    """A tunnel echo request returns to its VTEP as a probe, and a probe goes to the agent."""
     ANNOUNCEMENT = Priority(310)
     """A broadcast ARP reply or neighbour advertisement goes to the agent, which passes it to the network's
     local ports, and may update a resolved next hop."""

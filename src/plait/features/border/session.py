@@ -1,13 +1,21 @@
 """One connection to the border's GoBGP: its routes and neighbours, and the routes that it is to announce."""
 
-from collections.abc import Callable, Iterable
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import aclosing
 from time import monotonic
 
 from msgspec.structs import replace
 
 from plait.model.routing.route_targets import RETURNED
-from plait.reach.evpn.codec import EVPN, Withdrawal, decode, encode, withdrawal_of
+from plait.reach.evpn.codec import (
+    EVPN,
+    Provenance,
+    Withdrawal,
+    decode,
+    decode_received,
+    encode,
+    withdrawal_of,
+)
 from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.neighbours import Neighbours, is_established
@@ -71,24 +79,12 @@ class Session:
             await self.gobgp.ping()
         return self._established
 
-    async def received(self, most: int) -> Table:
-        """Return `table` with the routes that GoBGP does not import, out of `most` of each neighbour."""
-        table = Table(Refusals())
-        for peer in await self.gobgp.neighbours():
-            for route in await self.sent_by(peer.conf.neighbor_address, most):
-                table.put(route)
-        for route in self.table:
-            table.put(route)
-        return table
-
-    async def sent_by(self, neighbour: str, most: int) -> list[Route]:
-        """Return `most` routes of a neighbour, also those that GoBGP does not import or prefer."""
-        routes = []
-        for path in await self.gobgp.received(neighbour, EVPN, most=most):
-            with suppress(MalformedMessage):
-                if isinstance(route := decode(path, self.gobgp.wrapping), Route):
-                    routes.append(route)
-        return routes
+    async def sent_by(self, neighbour: str) -> AsyncGenerator[tuple[Route, Provenance], None]:
+        """Yield all routes of a neighbour, also those that GoBGP does not import or prefer."""
+        async with aclosing(self.gobgp.received(neighbour, EVPN)) as paths:
+            async for path in paths:
+                if (received := decode_received(path, self.gobgp.wrapping)) is not None:
+                    yield received
 
     def _receive(self, event: pb.WatchEventResponse) -> None:
         if event.HasField("peer"):

@@ -22,10 +22,12 @@ from plait.features.border import faults
 from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.daemon import AddressMissing, Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
-from plait.features.border.imports import Imports, Scope, Underlay
+from plait.features.border.imports import Imports, Refusal, Scope, Underlay
 from plait.features.border.model import HOLD_S, BgpNeighbour
 from plait.features.border.moves import LastingDuplicates, given_up, returned_macs
 from plait.features.border.options import BorderOptions
+from plait.features.border.probes import BorderProbes
+from plait.features.border.rejected import RejectedRoutes
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
 from plait.model.entities import Endpoint, LiveHost, Network, Port
@@ -39,9 +41,11 @@ from plait.net.processes.watchdog import Helper, Watchdog
 from plait.reach.api import all_upgraded
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError, wait_for_answer
-from plait.reach.evpn.routes import MacRoute, Segment
+from plait.reach.evpn.routes import Key, MacRoute, Segment
+from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
+from plait.reach.refusals import Refusals
 from plait.runtime.retry import Retry
 from plait.runtime.tasks import next_tick, until_one_ends, wait_until
 from plait.runtime.threads import to_its_end
@@ -51,12 +55,8 @@ from plait.store.kinds import object_at
 
 log = structlog.get_logger("plait.border")
 
-MAX_LISTED = 2000
-"""The routes of each neighbour that `plait bgp routes` reads beside the imported ones."""
 _CHECK_EVERY_S = 1.0
 _LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
-_MAX_FAULTS = 5
-"""The limit for each kind, so that a fabric can't crowd out the host's other faults."""
 _SESSIONS, _ROUTES, _TARGETS = "bgp sessions", "bgp routes", "bgp targets"
 _HANGS = "bgp hangs"
 _Peering = tuple[str, int, int]
@@ -97,6 +97,7 @@ class Speaker:
         self._imported_from: Session | None = None
         self._overlaps: faults.Overlaps | None = None
         self._duplicates = LastingDuplicates()
+        self._rejected = RejectedRoutes()
 
     async def run(self) -> None:
         """Run until cancelled. GoBGP goes on afterwards."""
@@ -124,7 +125,10 @@ class Speaker:
                 addresses = [neighbour.address for neighbour in self._neighbours()]
                 session = self._session = Session(gobgp, self._refusals, addresses)
                 await until_one_ends(
-                    session.follow(self._changed.set), self._exchange(session), self._check_sessions(session)
+                    session.follow(self._changed.set),
+                    self._exchange(session),
+                    self._check_sessions(session),
+                    self._rejected.follow(session, lambda: self._imports.scope, self._changed.set),
                 )
             except AddressMissing:
                 # It equals the port's fault, so it shows once. It lasts until the sessions are checked.
@@ -135,6 +139,7 @@ class Speaker:
                 self._on_sessions(False)
             finally:
                 self._session, self._up = None, set()
+                self._driver.parts.get(BorderProbes).announced = ()
                 await gobgp.close()
             self._import_routes(None)  # A target that was removed closes also without GoBGP.
 
@@ -174,8 +179,8 @@ class Speaker:
     def _first(self, found: Iterator[Fault]) -> list[Fault]:
         """The count of the other faults is a new problem, so it waits until all hosts are upgraded."""
         if all_upgraded(self._engine.view.all(LiveHost)):
-            return first_faults(found, _MAX_FAULTS)
-        return list(islice(found, _MAX_FAULTS))
+            return first_faults(found, faults.MAX_OF_KIND)
+        return list(islice(found, faults.MAX_OF_KIND))
 
     def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
         ending, is_alone = (
@@ -184,7 +189,8 @@ class Speaker:
         )
         is_chosen = self._driver.config.of(BorderOptions).address is not None
         source = None if is_chosen else source_towards(neighbour.address)
-        return faults.no_session(neighbour, ending, vtep=self._vtep, is_alone=is_alone, source=source)
+        fault = faults.no_session(neighbour, ending, vtep=self._vtep, is_alone=is_alone, source=source)
+        return fault if self._daemon.listens else faults.without_listener(fault, self._vtep)
 
     # -- routes
 
@@ -231,6 +237,8 @@ class Speaker:
                 for route in await session.announce(routes)
                 if isinstance(route, MacRoute) and route.ip and RETURNED not in route.targets
             ]
+            if session.is_complete:  # Until then, the neighbours may lack this host's routes.
+                self._driver.parts.get(BorderProbes).announced = {route.vni for route in routes}
             for vni in {route.vni for route in new}:
                 addresses = {route.ip for route in new if route.vni == vni}
                 self._driver.parts.get(BorderAnnouncements).announce(vni, addresses)
@@ -291,7 +299,11 @@ class Speaker:
     def _unused_routes(self) -> Iterator[Fault]:
         if self._imports.waiting:
             yield faults.TOO_MANY_ROUTES(limit=self._limit)
-        yield from faults.refused_routes(self._imports.refusals, self._names)
+        refusals = {*self._imports.refusals}
+        if all_upgraded(self._engine.view.all(LiveHost)):
+            shared = self._imports.scope.shared
+            refusals |= {refusal for refusal in self._rejected.refusals if refusal.segment in shared}
+        yield from faults.refused_routes(refusals, self._names)
 
     # -- `plait bgp`
 
@@ -301,30 +313,43 @@ class Speaker:
         try:
             peers = await session.gobgp.neighbours(counts_advertised=True)
             addresses = [peer.conf.neighbor_address for peer in peers]
-            refused = {address: await self._count_refused(session, address) for address in addresses}
+            counts = {address: await self._count_unused(session, address) for address in addresses}
         except GobgpError as error:
             raise NotNow(str(error)) from None
-        return [*report.neighbours(peers, refused)]
+        rows = [*report.neighbours(peers, {})]
+        for row in rows:
+            row["refused"], own = counts[row["neighbor"]]
+            row["accepted"] = row["received"] and max(0, row["received"] - row["refused"] - own)
+        return rows
 
-    async def _count_refused(self, session: Session, neighbour: str) -> int:
-        """The session's table lacks the routes with other targets, and has only one sender of each route."""
-        listed = await session.sent_by(neighbour, MAX_LISTED)
-        keys, imports = {route.key for route in listed}, self._imports
-        unused = (*imports.refused, *imports.waiting)
-        own = {key for key in unused if key in keys or session.senders.get(key) == neighbour}
-        return len(own.union(Imports(imports.scope, listed).refused))
+    async def _count_unused(self, session: Session, neighbour: str) -> tuple[int, int]:
+        """Return the numbers of a neighbour's refused routes, and of this cluster's own that it has sent."""
+        imports = self._imports
+        listing = await self._rejected.listing(session, neighbour, imports.scope)
+        keys, unused = {route.key for route in listing.routes}, (*imports.refused, *imports.waiting)
+        # The session's table has only one sender of each route.
+        refused = {key for key in unused if key in keys or session.senders.get(key) == neighbour}
+        return len(refused.union(listing.refused)), listing.own
 
     async def route_rows(self) -> list[dict[str, Any]]:
         """Return the rows of `plait bgp routes`. Raises NotNow."""
+        session, view, scope = self._connected(), self._engine.view, self._scope()
+        table, refused = Table(Refusals()), dict[Key, Refusal]()
         try:
-            table = await self._connected().received(MAX_LISTED)
+            for peer in await session.gobgp.neighbours():
+                listing = await self._rejected.listing(session, peer.conf.neighbor_address, scope)
+                refused |= listing.refused
+                for route in listing.routes:
+                    table.put(route)
         except GobgpError as error:
             raise NotNow(str(error)) from None
-        view, scope = self._engine.view, self._scope()
+        for route in session.table:
+            table.put(route)
+        refused |= Imports(scope, session.table).refused
         vteps = Vteps(LiveHost(name=view.host, vtep=self._vtep))
         for host in view.all(LiveHost):
             vteps.update(HostUp(LiveHost(name=host.name, vtep=host.border or host.vtep)))
-        table.refused = {key: refusal.reason for key, refusal in Imports(scope, table).refused.items()}
+        table.refused = {key: refusal.reason for key, refusal in refused.items()}
         table.refused |= dict.fromkeys(self._imports.waiting, "it is beyond option bgp_max_routes")
         rows = [*report.routes(table, {**scope.networks, **scope.routers}, vteps)]
         for row in rows:

@@ -17,6 +17,10 @@ It looks like a private target, which reflectors pass on, and which no router or
 """
 RETURNED = f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS + 1}"
 """On a type 2 route: its port came with its host's boot, so it ranks below other routes of its address."""
+ECHOES = f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS + 2}"
+"""On a type 3 route, or on the type 5 route of a gateway: this VTEP returns the border's echoes."""
+PRIVATE_PATTERN = f"{_PRIVATE_AS}:[0-9]{{10}}"
+"""A regular expression for all private targets."""
 
 
 def private_target(id: str) -> str:

@@ -65,6 +65,10 @@ _ATTRIBUTES: Mapping[str, Any] = {
     "UnknownAttribute": pb.UnknownAttribute,
     "PmsiTunnelAttribute": pb.PmsiTunnelAttribute,
 }
+_PROVENANCE: Mapping[str, Any] = {
+    "AsPathAttribute": pb.AsPathAttribute,
+    "OriginatorIdAttribute": pb.OriginatorIdAttribute,
+}
 _COMMUNITIES: Mapping[str, Any] = {
     "TwoOctetAsSpecificExtended": pb.ASSpecificExtended,
     "FourOctetAsSpecificExtended": pb.ASSpecificExtended,
@@ -181,6 +185,39 @@ def withdrawal_of(path: pb.Path, wrapping: Wrapping) -> Withdrawal | None:
     return withdrawal if isinstance(withdrawal, Withdrawal) else None
 
 
+class Provenance(msgspec.Struct, frozen=True):
+    """The attributes by which BGP detects loops. `defect`: why the route is malformed, if it is."""
+
+    as_path: tuple[int, ...] = ()
+    originator: str = ""
+    defect: str = ""
+
+
+def decode_received(path: pb.Path, wrapping: Wrapping) -> tuple[Route, Provenance] | None:
+    """Return a path's route, or only the identity of a malformed one; None if it has no known type."""
+    try:
+        route = decode(path, wrapping)
+    except MalformedMessage as error:
+        if (withdrawal := withdrawal_of(path, wrapping)) is None:
+            return None
+        kind, rd, tag, mac, ip = withdrawal.key
+        fields: dict[str, Any] = {"rd": rd, "tag": tag, "vni": 0, "vtep": "", "targets": frozenset()}
+        routes: dict[int, Route] = {
+            MAC_ROUTE: MacRoute(**fields, mac=mac, ip=ip),
+            FLOOD_ROUTE: msgspec.structs.replace(FloodRoute(**fields), vtep=ip),
+            PREFIX_ROUTE: PrefixRoute(**fields, mac="", prefix=ip),
+        }
+        return routes[kind], Provenance(defect=error.reason)
+    as_path, originator = list[int](), ""
+    for name, data in _unwrapped(path.pattrs, _PROVENANCE, wrapping):
+        match _PROVENANCE[name].FromString(data):
+            case pb.AsPathAttribute(segments=segments):
+                as_path += (number for segment in segments for number in segment.numbers)
+            case pb.OriginatorIdAttribute(id=id):
+                originator = id
+    return (route, Provenance(tuple(as_path), originator)) if isinstance(route, Route) else None
+
+
 class _Communities(msgspec.Struct, frozen=True):
     """The content of extended communities. Without a tunnel type the route means VXLAN, as routers do."""
 
@@ -263,6 +300,7 @@ def _route(nlri: _Nlri, attributes: _Attributes, wrapping: Wrapping) -> Route:
             tag=tag,
             vni=attributes.tunnel_label,
             vtep=ip or attributes.vtep,
+            next_hop="" if ip in ("", attributes.vtep) else attributes.vtep,
             targets=attributes.communities.targets,
             encapsulation=attributes.communities.encapsulation,
         )

@@ -166,21 +166,19 @@ class Gobgp:
         except grpc.aio.AioRpcError as error:
             raise self._error(error) from None
 
-    async def received(self, address: str, family: pb.Family, *, most: int) -> list[pb.Path]:
-        """Return paths that a neighbour has sent, also those that the daemon's policy rejects."""
+    async def received(self, address: str, family: pb.Family) -> AsyncGenerator[pb.Path, None]:
+        """Yield the paths that a neighbour has sent, also those that the daemon rejects."""
         request = pb.ListPathRequest(table_type=self._version.first + _ADJ_IN, name=address, family=family)
-        call = self._stream("ListPath", pb.ListPathResponse)(request, timeout=self._timeout_s)
-        paths: list[pb.Path] = []
+        call = self._stream("ListPath", pb.ListPathResponse)(request, timeout=_FOR_EVER_S)
         try:
             async for reply in call:
-                paths += reply.destination.paths
-                if len(paths) >= most:
-                    break
+                for path in reply.destination.paths:
+                    yield path
         except grpc.aio.AioRpcError as error:
-            raise self._error(error) from None
+            if error.code() is not grpc.StatusCode.UNKNOWN:  # The neighbour was just removed.
+                raise self._error(error) from None
         finally:
             call.cancel()
-        return paths
 
     def _call(self, method: str, answer: type[M]) -> Any:
         return self._channel.unary_unary(

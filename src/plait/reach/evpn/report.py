@@ -68,7 +68,7 @@ def routes(
             "mac": None if isinstance(route, FloodRoute) else route.mac,
             "address": _address(route),
             "vtep": route.vtep,
-            "host": vteps.name(route.vtep),
+            "host": vteps.name(route.vtep) if route.vtep else None,
             "vni": route.vni,
             "network": next(taking, None),
             "targets": public_targets(route.targets) or sorted(route.targets),

@@ -63,7 +63,12 @@ class MacRoute(_RouteFields, frozen=True, kw_only=True, gc=False):
 
 
 class FloodRoute(_RouteFields, frozen=True, kw_only=True, gc=False):
-    """`vtep` takes part in a network, and receives its flooded packets (RFC 7432, 7.3)."""
+    """`vtep` takes part in a network, and receives its flooded packets (RFC 7432, 7.3).
+
+    `next_hop`: the route's next hop, if that is not `vtep`.
+    """
+
+    next_hop: str = ""
 
     @property
     def key(self) -> Key:

@@ -199,3 +199,15 @@ def test_the_remedy_for_another_vni_creates_the_network_again() -> None:
     assert (
         "'plait network delete lan --force', and create and share it again with '--vni 100'" in fault.remedy
     )
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(("flood", "is_used"), [(OF_CLUSTER.targets, False), (TARGET, True)])
+def test_a_host_s_routes_are_refused_while_a_spine_replaces_their_next_hop(order, flood, is_used) -> None:
+    relayed = replace(FLOOD, vtep="192.0.2.60", next_hop=RACK, targets=flood)
+    imports = imported(*(OF_CLUSTER, relayed)[::order])
+    assert bool(machines(imports)) is is_used
+    assert [bool(refusal.remedy) for refusal in imports.refusals] == ([] if is_used else [True])
+    imports.update(relayed.key, None)
+    imports.take_changes(is_complete=True)
+    assert (len(machines(imports)), imports.refused) == (1, {})

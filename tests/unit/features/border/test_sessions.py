@@ -18,9 +18,10 @@ from plait.features.border.model import BgpNeighbour
 from plait.features.border.options import BorderOptions
 from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import Change
-from plait.reach.evpn.codec import EVPN
+from plait.reach.evpn.codec import EVPN, Provenance, decode_received, encode
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.routes import MacRoute, Segment
+from plait.reach.evpn.wrapping import InAny
 
 FIRST = BgpNeighbour(address="192.0.2.12", asn=65000, local_asn=65000)
 SECOND = replace(FIRST, address="192.0.2.15")
@@ -122,9 +123,29 @@ async def test_a_refused_route_is_accepted_from_none_of_its_neighbours(host: Hos
     running = host.border._running_speaker()
     running._imports = Imports(scope, [used, other_vni])
     running._imports.take_changes(is_complete=True)
+
+    async def sent_by(neighbour: str) -> AsyncIterator[tuple[MacRoute, Provenance]]:
+        for one in sent:
+            yield one, Provenance()
+
     running._session = Mock(
         gobgp=Mock(neighbours=AsyncMock(return_value=peers)),
-        sent_by=AsyncMock(return_value=sent),
+        sent_by=sent_by,
+        table={route.key: route for route in (used, other_vni)},
         senders={other_vni.key: FIRST.address},
     )
     assert [(row["accepted"], row["refused"]) for row in await running.neighbour_rows()] == [(2, 2)] * 2
+
+
+async def test_a_route_with_an_invalid_next_hop_is_listed_with_that_reason(host: Host) -> None:
+    route = MacRoute(
+        rd="1:1", vni=100, vtep="224.0.0.5", targets=frozenset({"1:100"}), mac="02:aa:00:00:00:01"
+    )
+
+    async def sent_by(neighbour: str) -> AsyncIterator[object]:
+        yield decode_received(encode(route, InAny()), InAny())
+
+    running, gobgp = host.border._running_speaker(), Mock(neighbours=AsyncMock(return_value=[pb.Peer()]))
+    running._session = Mock(gobgp=gobgp, sent_by=sent_by, table={})
+    rows = [(row["mac"], row["refused"]) for row in await running.route_rows()]
+    assert rows == [(route.mac, "224.0.0.5 is not a unicast address")]

@@ -153,17 +153,30 @@ class PeerConf(_message.Message):
     peer_asn: int
     def __init__(self, neighbor_address: _Optional[str] = ..., peer_asn: _Optional[int] = ...) -> None: ...
 
+class Messages(_message.Message):
+    __slots__ = ("received",)
+    class Counts(_message.Message):
+        __slots__ = ("update",)
+        UPDATE_FIELD_NUMBER: _ClassVar[int]
+        update: int
+        def __init__(self, update: _Optional[int] = ...) -> None: ...
+    RECEIVED_FIELD_NUMBER: _ClassVar[int]
+    received: Messages.Counts
+    def __init__(self, received: _Optional[_Union[Messages.Counts, _Mapping]] = ...) -> None: ...
+
 class PeerState(_message.Message):
-    __slots__ = ("neighbor_address", "peer_asn", "session_state", "admin_state")
+    __slots__ = ("messages", "neighbor_address", "peer_asn", "session_state", "admin_state")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
     NEIGHBOR_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     PEER_ASN_FIELD_NUMBER: _ClassVar[int]
     SESSION_STATE_FIELD_NUMBER: _ClassVar[int]
     ADMIN_STATE_FIELD_NUMBER: _ClassVar[int]
+    messages: Messages
     neighbor_address: str
     peer_asn: int
     session_state: int
     admin_state: int
-    def __init__(self, neighbor_address: _Optional[str] = ..., peer_asn: _Optional[int] = ..., session_state: _Optional[int] = ..., admin_state: _Optional[int] = ...) -> None: ...
+    def __init__(self, messages: _Optional[_Union[Messages, _Mapping]] = ..., neighbor_address: _Optional[str] = ..., peer_asn: _Optional[int] = ..., session_state: _Optional[int] = ..., admin_state: _Optional[int] = ...) -> None: ...
 
 class AfiSafi(_message.Message):
     __slots__ = ("state",)
@@ -273,6 +286,23 @@ class OriginAttribute(_message.Message):
     origin: int
     def __init__(self, origin: _Optional[int] = ...) -> None: ...
 
+class AsPathAttribute(_message.Message):
+    __slots__ = ("segments",)
+    class Segment(_message.Message):
+        __slots__ = ("numbers",)
+        NUMBERS_FIELD_NUMBER: _ClassVar[int]
+        numbers: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+    SEGMENTS_FIELD_NUMBER: _ClassVar[int]
+    segments: _containers.RepeatedCompositeFieldContainer[AsPathAttribute.Segment]
+    def __init__(self, segments: _Optional[_Iterable[_Union[AsPathAttribute.Segment, _Mapping]]] = ...) -> None: ...
+
+class OriginatorIdAttribute(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
 class NextHopAttribute(_message.Message):
     __slots__ = ("next_hop",)
     NEXT_HOP_FIELD_NUMBER: _ClassVar[int]
@@ -374,20 +404,24 @@ class NLRIOneof(_message.Message):
     def __init__(self, EVPNMACIPAdvertisementRoute: _Optional[bytes] = ..., EVPNInclusiveMulticastEthernetTagRoute: _Optional[bytes] = ..., EVPNIPPrefixRoute: _Optional[bytes] = ..., RouteTargetMembershipNLRI: _Optional[bytes] = ...) -> None: ...
 
 class AttributeOneof(_message.Message):
-    __slots__ = ("UnknownAttribute", "OriginAttribute", "NextHopAttribute", "MpReachNLRIAttribute", "ExtendedCommunitiesAttribute", "PmsiTunnelAttribute")
+    __slots__ = ("UnknownAttribute", "OriginAttribute", "AsPathAttribute", "NextHopAttribute", "OriginatorIdAttribute", "MpReachNLRIAttribute", "ExtendedCommunitiesAttribute", "PmsiTunnelAttribute")
     UNKNOWNATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     ORIGINATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    ASPATHATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     NEXTHOPATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
+    ORIGINATORIDATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     MPREACHNLRIATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     EXTENDEDCOMMUNITIESATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     PMSITUNNELATTRIBUTE_FIELD_NUMBER: _ClassVar[int]
     UnknownAttribute: bytes
     OriginAttribute: bytes
+    AsPathAttribute: bytes
     NextHopAttribute: bytes
+    OriginatorIdAttribute: bytes
     MpReachNLRIAttribute: bytes
     ExtendedCommunitiesAttribute: bytes
     PmsiTunnelAttribute: bytes
-    def __init__(self, UnknownAttribute: _Optional[bytes] = ..., OriginAttribute: _Optional[bytes] = ..., NextHopAttribute: _Optional[bytes] = ..., MpReachNLRIAttribute: _Optional[bytes] = ..., ExtendedCommunitiesAttribute: _Optional[bytes] = ..., PmsiTunnelAttribute: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, UnknownAttribute: _Optional[bytes] = ..., OriginAttribute: _Optional[bytes] = ..., AsPathAttribute: _Optional[bytes] = ..., NextHopAttribute: _Optional[bytes] = ..., OriginatorIdAttribute: _Optional[bytes] = ..., MpReachNLRIAttribute: _Optional[bytes] = ..., ExtendedCommunitiesAttribute: _Optional[bytes] = ..., PmsiTunnelAttribute: _Optional[bytes] = ...) -> None: ...
 
 class ExtendedCommunityOneof(_message.Message):
     __slots__ = ("TwoOctetAsSpecificExtended", "IPv4AddressSpecificExtended", "FourOctetAsSpecificExtended", "EncapExtended", "MacMobilityExtended", "RouterMacExtended")

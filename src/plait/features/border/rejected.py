@@ -1,0 +1,114 @@
+"""The routes that neighbours have sent for a shared network or router, and that GoBGP has not passed on.
+
+GoBGP's API gives no reason, and sends no event. So the agent compares each neighbour's routes with its table,
+and derives the reason from the route. Source: `handleUpdate` in pkg/server/peer.go of GoBGP 3.10 and 4.8.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import aclosing
+from time import process_time
+from typing import NamedTuple
+
+from plait.features.border.imports import Imports, Refusal, Scope
+from plait.features.border.session import Session
+from plait.model.messages import Message
+from plait.reach.evpn.codec import Provenance
+from plait.reach.evpn.routes import Key, Route, is_of_plait
+
+MAX_LISTED = 2000
+"""The routes of each neighbour that `plait bgp routes` lists beside the imported and the refused ones."""
+_LEAST_PAUSE_S, _PAUSE_PER_WORK = 10.0, 10
+
+
+def rejection(route: Route, provenance: Provenance, *, vtep: str, asn: int, router_id: str) -> Message:
+    """Return why the GoBGP at `vtep` has not passed on a route, even if it has the right target."""
+    if route.vtep == vtep:
+        return Message("its next hop is this host's own address", "give each side its own border_address")
+    if provenance.originator == router_id:
+        reason = f"its originator has this host's BGP identifier {router_id}"
+        return Message(reason, "give that router another router id")
+    if asn in provenance.as_path:
+        remedy = "remove all neighbors, and add them again"
+        if not is_of_plait(route):  # Otherwise the session is as old as Plait 0.5.0.
+            remedy += " with another --local-as"
+        return Message(f"its AS path has this cluster's AS {asn}", remedy)
+    return Message("GoBGP has rejected it", "compare it with the other routes in 'plait bgp routes'")
+
+
+class Listing(NamedTuple):
+    """A neighbour's routes, and the reasons for those that are missing in the session's table.
+
+    `own`: the number of this cluster's own routes that it has sent back.
+    """
+
+    routes: list[Route]
+    refused: dict[Key, Refusal]
+    own: int = 0
+
+
+async def _read(session: Session, neighbour: str, scope: Scope, *, most: int | None) -> Listing:
+    """Return a neighbour's first `most` routes; for None, the refused ones among all. Raises GobgpError."""
+    gobgp, routes, refused, own = session.gobgp, list[Route](), {}, 0
+    judge = Imports(scope, ())
+    async with aclosing(session.sent_by(neighbour)) as sent:
+        async for route, provenance in sent:
+            if judge.has_own_target(route):
+                own += 1
+            elif provenance.defect:
+                refused[route.key] = Refusal("", route.vtep, provenance.defect)
+            elif session.table.get(route.key) is None:
+                reason = rejection(
+                    route, provenance, vtep=scope.underlay.vtep, asn=gobgp.asn, router_id=gobgp.router_id
+                )
+                if (refusal := judge.refusal_of(route, reason)) is not None:
+                    refused[route.key] = refusal
+            if most is not None or route.key in refused:
+                routes.append(route)
+            if len(routes) == most:
+                break
+    return Listing(routes, refused, own)
+
+
+class RejectedRoutes:
+    """`refusals`: those that two readings in a row have found, because a route may just be on its way."""
+
+    def __init__(self) -> None:
+        self.refusals: set[Refusal] = set()
+        self._last: dict[str, Listing] = {}
+
+    async def listing(self, session: Session, neighbour: str, scope: Scope) -> Listing:
+        """Return a neighbour's first routes, and the refused ones beyond these. Raises GobgpError."""
+        first = await _read(session, neighbour, scope, most=MAX_LISTED)
+        if len(first.routes) < MAX_LISTED or (last := self._last.get(neighbour)) is None:
+            return first
+        return Listing(last.routes + first.routes, last.refused | first.refused, first.own)
+
+    async def follow(
+        self, session: Session, scope: Callable[[], Scope], on_change: Callable[[], None]
+    ) -> None:
+        """Read each neighbour twice after each change. Raises GobgpError."""
+        found: dict[str, set[Refusal]] = {}
+        lasting: dict[str, set[Refusal]] = {}
+        read_at: dict[str, object] = {}
+        pause_s = _LEAST_PAUSE_S
+        try:
+            while True:
+                await asyncio.sleep(pause_s)
+                began, peers = process_time(), await session.gobgp.neighbours()
+                for peer in peers:
+                    address, current = peer.conf.neighbor_address, scope()
+                    state = peer.state.session_state, peer.state.messages.received.update, current.shared
+                    if state != read_at.get(address) or found[address] != lasting[address]:
+                        listing = self._last[address] = await _read(session, address, current, most=None)
+                        # The session reports a malformed route, which has no segment.
+                        now = {refusal for refusal in listing.refused.values() if refusal.segment}
+                        lasting[address] = now & found.get(address, set())
+                        found[address], read_at[address] = now, state
+                refusals = {refusal for peer in peers for refusal in lasting[peer.conf.neighbor_address]}
+                if refusals != self.refusals:
+                    self.refusals = refusals
+                    on_change()
+                pause_s = _LEAST_PAUSE_S + _PAUSE_PER_WORK * (process_time() - began)
+        finally:
+            self.refusals, self._last = set(), {}
