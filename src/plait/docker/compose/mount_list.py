@@ -64,7 +64,8 @@ def measured_mounts(
         recorded = {mount.path: mount for mount in data.mounts}
         if data.copy_on(machine) in data.current:
             used = project.mounts_in(project.containers_of([name]))
-            own |= {m.path: ListedMount(name, m.path, m.source, "data", "") for m in (*data.mounts, *used)}
+            held = (*data.mounts, *(mount.recorded for mount in used))
+            own |= {mount.path: ListedMount(name, mount.path, mount.source, "data", "") for mount in held}
             locations |= {mount.path: project.location_of(mount.source) for mount in data.mounts}
             locations |= {mount.path: mount.location for mount in used}
         for path, one in sorted(own.items()):
