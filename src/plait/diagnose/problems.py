@@ -416,7 +416,7 @@ def publication_problems(
     networks = {network for network, _ in uplinked}
     for publication in readable(Publication, records):
         if publication.port is not None and publication.port not in ports.hosts:
-            fault = fault_kinds.PUBLISHED_UNBOUND()
+            fault = fault_kinds.PUBLISHED_UNBOUND(options=project_option(publication.project))
         elif publication.host in unreported or (unreported and publication.host is None):
             continue
         elif (

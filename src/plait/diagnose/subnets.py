@@ -40,7 +40,7 @@ async def subnet_notices(store: Store) -> list[Problem]:
         if not holders.is_docker_pool and not is_filling(*siblings):
             continue  # New ports get the addresses of another subnet.
         network = next(readable(Network, below(networks.items, keys.network(subnet.network))), None)
-        remedy = holders.remedy(network.name if network else subnet.network)
+        remedy = holders.remedy(network.name if network else subnet.network, subnet.project)
         if holders.has_idle_services:
             census = census or await read_census(store)
         if holders.has_idle_services and census and (hosts := census.unreported.get(subnet.project)):

@@ -40,7 +40,7 @@ from plait.model.security.openings import stand_ins
 from plait.model.security.policy import Group, Protocol
 from plait.model.security.verdict import Attempt, Judgement, name_refused_by
 from plait.model.services import Service
-from plait.model.view.packet_path import PacketPath, disabled_network, no_router_on
+from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
 
 
@@ -454,7 +454,7 @@ def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str])
         there = replace(there, is_sender_up=is_up, reason=reason)
     reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
     for network in judged.stored.networks.values():
-        if all(disabled_network(network) in reason for reason in reasons):
+        if all(f"'plait network set {network.name} --enabled" in reason for reason in reasons):
             reasons = dict.fromkeys([judged.reason or actual.reason])  # The ports are down for that reason.
     names = tuple(sorted(judged.stored.name_of("station", id) for id in down))
     shown = ", ".join(map(repr, names[:3])) + (", ..." if len(names) > 3 else "")

@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from plait.model.compose.applications import project_option
 from plait.model.entities import Port
 from plait.model.health import fault_kinds
 from plait.model.health.faults import Fault
@@ -63,7 +64,12 @@ def describe(tap: Interface) -> str:
 def other_mac(tap: Interface, port: Port, *, subject: str) -> Fault:
     """`subject`: the port's id if the tap is the port's, because `plait why` then blames it."""
     return fault_kinds.TAP_MAC(
-        id=subject, machine=describe(tap), port=port.name, mac=port.mac, found=tap.attached_mac
+        id=subject,
+        machine=describe(tap),
+        port=port.name,
+        mac=port.mac,
+        found=tap.attached_mac,
+        options=project_option(port.project),
     )
 
 

@@ -14,6 +14,7 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.model.compose.applications import project_option
 from plait.model.entities import Port
 from plait.model.health import fault_kinds
 from plait.model.networks.addresses import is_host_mac
@@ -66,7 +67,13 @@ class StaticAddresses(Part):
             if now < until and self._lacks(id, address)
         }
         notices = (
-            fault_kinds.STATIC_ADDRESS(id=id, port=port.name, address=address, own=", ".join(port.ips))
+            fault_kinds.STATIC_ADDRESS(
+                id=id,
+                port=port.name,
+                address=address,
+                own=", ".join(port.ips),
+                options=project_option(port.project),
+            )
             for id, (address, _) in self._refused.items()
             if (port := self._engine.view.get(Port, id)) is not None
         )

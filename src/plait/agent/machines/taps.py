@@ -17,6 +17,7 @@ from contextlib import suppress
 from plait.agent.engine import Engine
 from plait.agent.machines.matching import other_mac
 from plait.agent.part import DevicePart
+from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
 from plait.model.health import fault_kinds
 from plait.model.health.faults import Fault
@@ -70,7 +71,7 @@ class MachineTaps(DevicePart):
             faults += outside.values()
             if is_userspace and self._is_local:
                 faults += (
-                    fault_kinds.TAP_OFFLOADS(id=port.id, port=port.name)
+                    fault_kinds.TAP_OFFLOADS(id=port.id, port=port.name, options=project_option(port.project))
                     for port, tap in taps
                     if _offloads(tap.name)
                 )

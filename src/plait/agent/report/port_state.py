@@ -11,6 +11,7 @@ import msgspec
 
 from plait.agent.engine import Engine
 from plait.intent.errors import counted
+from plait.model.compose.applications import project_option
 from plait.model.entities import NO_INTERFACE, Endpoint, Network, Port, PortState, PortStatus, Subnet
 from plait.model.networks.segments import physical_of
 from plait.model.security.policy import Group, Rule
@@ -173,9 +174,11 @@ class PortEvaluator:
         if not port.enabled and port.pod is not None and not port.groups:
             return "waiting until the controller of Kubernetes has put its pod's policies in force"
         if not port.enabled:
-            return f"disabled: enable it with 'plait port set {port.name} --enabled'"
+            command = f"plait port set {port.name} --enabled{project_option(port.project)}"
+            return f"disabled: enable it with '{command}'"
         if network is not None and not network.enabled:
-            return f"its network is disabled: enable it with 'plait network set {network.name} --enabled'"
+            command = f"plait network set {network.name} --enabled{project_option(network.project)}"
+            return f"its network is disabled: enable it with '{command}'"
         return ""
 
     # -- statuses

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from plait.intent.commit import spares
 from plait.intent.errors import counted, some
+from plait.model.compose.applications import project_option
 from plait.model.entities import Subnet
 from plait.model.networks import addresses
 from plait.model.services import Service
@@ -25,14 +26,14 @@ class AddressHolders(NamedTuple):
     has_idle_services: bool
     is_docker_pool: bool
 
-    def remedy(self, network: str) -> str:
+    def remedy(self, network: str, project: str) -> str:
         """`network`: the name of the subnet's network."""
         unused = "remove containers" if self.is_docker_pool else "delete ports"
         if self.has_idle_services:
             unused = "remove stopped containers, delete unused services"
         if self.is_docker_pool:
             return f"{unused}, or remove the Docker network on each host, and create it with a larger subnet"
-        return f"{unused}, or 'plait subnet create PREFIX --network {network}'"
+        return f"{unused}, or 'plait subnet create PREFIX --network {network}{project_option(project)}'"
 
 
 def in_pool(subnet: Subnet, claims: Items) -> list[bytes]:

@@ -324,7 +324,7 @@ async def _full(candidates: tuple[Subnet, ...], network: Network, searches: Addr
         problems.append(f"subnet {subnet.prefix} is full: {size} of {size} addresses in use{by}")
     return Full(
         "; ".join(problems),
-        max(holders.values(), key=lambda held: held.has_idle_services).remedy(network.name),
+        max(holders.values(), key=lambda held: held.has_idle_services).remedy(network.name, network.project),
     )
 
 

@@ -11,6 +11,7 @@ from contextlib import aclosing, suppress
 from plait.intent.errors import NotUp
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.compose.applications import project_option
 from plait.model.entities import Port, PortState, PortStatus
 from plait.model.health.fault_kinds import START_HOST
 from plait.store import keys
@@ -34,9 +35,8 @@ async def wait_ports_up(
                 f"'plait port set {port.name} --host HOST' puts it on one",
             )
         if not port.enabled:
-            raise NotUp(
-                f"port {port.name!r} is disabled", f"'plait port set {port.name} --enabled' lets packets pass"
-            )
+            command = f"plait port set {port.name} --enabled{project_option(port.project)}"
+            raise NotUp(f"port {port.name!r} is disabled", f"'{command}' lets packets pass")
         by_host.setdefault(port.host, []).append(port)
 
     def note(status: PortStatus) -> None:

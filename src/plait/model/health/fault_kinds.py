@@ -574,12 +574,12 @@ MTU_KEPT = _warning(
     "unplug it and plug it in again",
     subject="{port}",
 )
-_NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}' prints"
+_NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}{options}' prints"
 TAP_MAC = FaultKind(
     "machine-mac",
     "{machine} names port {port!r}, but has the MAC {found} instead of {mac}, so its frames are dropped",
-    "if it is a clone, run 'plait port create NAME --network NETWORK --mac {found}' with its security "
-    "groups; otherwise " + _NEW_INTERFACE,
+    "if it is a clone, run 'plait port create NAME --network NETWORK --mac {found}{options}' with its "
+    "security groups; otherwise " + _NEW_INTERFACE,
     subject="{id}",
 )
 TAP_OFFLOADS = FaultKind(
@@ -616,7 +616,7 @@ STRAY_DEVICE = _notice(
 STATIC_ADDRESS = _notice(
     "machine-address",
     "the machine at port {port!r} uses the address {address} instead of {own}, so these packets are dropped",
-    "let it use DHCP, or give the port that address by 'plait port set {port}' with --address or "
+    "let it use DHCP, or give the port that address by 'plait port set {port}{options}' with --address or "
     "--address-pair",
     subject="{id}",
 )
@@ -793,7 +793,7 @@ BACKEND_UNCHECKED = _warning(
 )
 BACKEND_UNROUTED = _warning("backend-unrouted", "no route leads to a backend by address", "add a route")
 PUBLISHED_UNBOUND = FaultKind(
-    "published-unbound", "its port is on no host", "'plait port set PORT --host HOST' puts it on one"
+    "published-unbound", "its port is on no host", "'plait port set PORT --host HOST{options}' puts it on one"
 )
 FLOATING_UNSERVED = FaultKind(
     "floating-unserved",
