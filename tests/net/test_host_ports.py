@@ -1,5 +1,6 @@
 """The ports that a host holds for published ports, with the real process that holds them."""
 
+import asyncio
 import errno
 import os
 import socket
@@ -269,3 +270,12 @@ def test_a_refusal_names_the_option_of_a_port_that_plait_has(folder: Path) -> No
     assert (
         "does not have that address" in agent(folder).refusal([Listener(Protocol.TCP, "192.0.2.99", 80)])[0]
     )
+
+
+async def test_the_watchdogs_request_is_answered_and_frees_no_port(folder: Path) -> None:
+    ports, port = agent(folder), at(free_port())
+    ports.hold([port], 1)
+    await asyncio.wait_for(ports.helper.ask(), 60)
+    assert ports.helper.find().alive
+    with pytest.raises(OSError, match="in use"):
+        socket.create_server(port.listener[1:])

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import socket
 
 import pytest
 from tests.lab.conftest import lab_name
@@ -10,6 +11,7 @@ from tests.lab.docker.containers import says
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.support.hangs import notices
 
+from plait.controller.docker.relay import HUNG_FILE
 from plait.lab import netns
 from plait.lab.engine import Engine
 from plait.lab.host import plait_command
@@ -23,7 +25,10 @@ pytestmark = pytest.mark.slow
 
 
 def test_the_servers_are_those_of_daemon_json_or_else_the_hosts_own(monkeypatch) -> None:
-    with Lab.up(lab_name(), hosts=1, provider=True) as lab:
+    with (
+        Lab.up(lab_name(), hosts=1, provider=True) as lab,
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd,
+    ):
         engine = Engine(host := lab.host("h1"))
         engine.resolv_conf.write_text("nameserver 127.0.0.53\n")
         engine.start()
@@ -32,7 +37,10 @@ def test_the_servers_are_those_of_daemon_json_or_else_the_hosts_own(monkeypatch)
         relay = shlex.join(
             [plait_command(), "docker", "relay", *places, f"--state-dir={host.directory}/state"]
         )
-        start = f"{relay} >{host.directory}/relay.log 2>&1 &"
+        (host.directory / "state").mkdir(exist_ok=True)
+        (host.directory / "state" / HUNG_FILE).touch()  # As the unit does after systemd's watchdog.
+        systemd.bind(notify := str(host.directory / "notify"))
+        start = f"NOTIFY_SOCKET={notify} WATCHDOG_USEC=60000000 {relay} >{host.directory}/relay.log 2>&1 &"
         monkeypatch.setattr(lab.pool, "start_relay", lambda _: engine.inside("sh", "-c", start))
         lab.pool.start(docker=True, dns_upstream="")
         create_network("web", "--subnet=10.7.0.0/24", engine)
@@ -52,3 +60,7 @@ def test_the_servers_are_those_of_daemon_json_or_else_the_hosts_own(monkeypatch)
 
         engine.docker("run", "--detach", "--net=web", "--label=plait.traefik=8099", IMAGE, "sleep", "600")
         wait_until(lambda: "its host has no agent" in notices(lab, host), "a notice has Traefik's port")
+        wait_until(
+            lambda: "the relay for Docker hung" in notices(lab, host), "a notice has the hang", timeout_s=60
+        )
+        assert [systemd.recv(100, socket.MSG_DONTWAIT) for _ in range(2)] == [b"READY=1", b"WATCHDOG=1"]

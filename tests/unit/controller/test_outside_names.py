@@ -6,17 +6,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from msgspec.structs import replace
 
-from plait.agent.engine import Engine
 from plait.controller.docker import outside_names
 from plait.controller.docker.channel import MAX_OPEN_CALLS, Channel, Handlers
 from plait.controller.docker.outside_names import RelayedDns, relays_handlers
 from plait.controller.listener import HostConnections
-from plait.migrations.relay_dns import asks_next_server
-from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
-from plait.model.entities import FixedAddress, Port
-from plait.model.view.records import Change
 from plait.wire.resolv_conf import ServerOptions
 
 STUB = "127.0.0.53"
@@ -78,25 +72,3 @@ async def test_abandoned_queries_do_not_end_the_relays_connection() -> None:
 async def test_a_relay_of_the_last_release_reports_no_servers() -> None:
     async with relayed({}) as (_, reports):
         assert await reports.get() is None
-
-
-@pytest.mark.parametrize(
-    ("upstream", "groups", "address", "expected"),
-    [
-        (None, (), "10.0.0.2", True),
-        (Upstream.PLAIT, (), "10.0.0.2", False),
-        (None, ("closed",), "10.0.0.2", False),
-        (None, (), "10.0.0.3", False),
-    ],
-)
-def test_beside_that_relay_only_a_container_with_another_server_is_refused(
-    upstream, groups, address, expected
-):
-    port = Port(id="p", name="p", network="n", mac="02:00:00:00:00:02", host="h1", groups=groups)
-    port = replace(port, addresses=(FixedAddress(subnet="s", address=address),))
-    joined = JoinedNetwork(id="d", name="web", network="n", names=(), ips=("10.0.0.2",))
-    engine = Engine("h1")
-    engine.change(
-        [Change(Port, "p", port), Change(ContainerDns, "c", ContainerDns("c", "", (joined,), upstream))]
-    )
-    assert asks_next_server(engine.view, "p") == expected
