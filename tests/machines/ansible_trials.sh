@@ -50,7 +50,7 @@ state_of() { # $1: hosts; their files, packages, services and containers. Certif
     for host in $1; do
         on "$host" <<'END'
 find /etc/apt /etc/docker /etc/plait/plait.toml /srv /home /var/lib/dpkg/status -regex ".*/[.]\(ansible\|sudo_as.*\)" -prune -o \
-    -type f -printf '%p %T@ %m\n' 2>/dev/null | sort
+    -type f ! -name worker.log -printf '%p %T@ %m\n' 2>/dev/null | sort
 ls -A /home/admin/.ansible/tmp 2>/dev/null || true
 systemctl show --value -p MainPID plait-agent docker
 [ ! -e /usr/bin/docker ] || docker ps -aq | xargs -r docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort
@@ -371,9 +371,9 @@ an_ended_application_is_deployed_again() {
     end_pinboard
     play deploy 0 '-e @pins.yml'
     [ "$(pin)" -gt "$before" ] || fail "the database has lost its rows"
-    say "the same with the shop's deploy.sh, which judges each host at once"
+    say "the same with a script that only calls the command, and so judges each host at once"
     end_pinboard
-    cp examples/shop/deploy.sh "$pinboard"
+    echo 'exec plait docker deploy "$@"' >"$pinboard/deploy.sh"
     play deploy 0 '-e @pins.yml'
     pin
     changes_nothing deploy '-e @pins.yml'
