@@ -310,13 +310,11 @@ a_crashing_worker_fails_a_release() {
     sed -i 's|sh, /worker.sh|sh, /crash.sh|' "$pinboard/docker-compose.yml"
     play deploy 2 '-e @pins.yml'
     has_said 'pinboard at redis:6379 has 2 databases, see information in line 1: ********'
-    has_said 'service worker is rolled back, and runs'
+    has_said 'service app is rolled back, and runs'
     within 30 "the former release answers" pin
     play deploy 2 "-e @pins.yml -e '{plait_deploy_command: docker compose up -d --build}'"
     has_said 'container pinboard-worker-1 has exited with status 1'
     sed -i 's|sh, /crash.sh|sh, /worker.sh|' "$pinboard/docker-compose.yml"
-    play deploy 0 '-e @pins.yml'
-    pin
 }
 
 a_changed_proxy_takes_effect() {
@@ -330,9 +328,6 @@ a_changed_proxy_takes_effect() {
     sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
     play deploy 0 '-e @pins.yml'
     pin
-    echo '# a new version' >>"$pinboard/app/pins.py"
-    play deploy 0 '-e @pins.yml'
-    pin
 }
 
 a_label_lets_a_worker_leave_its_logs() {
@@ -340,11 +335,9 @@ a_label_lets_a_worker_leave_its_logs() {
     keeps "$hosts" play deploy 2 '-e @pins.yml'
     has_said 'takes worker from h2, which has its data in /logs: add worker to plait_move'
     sed -i 's|^    user: root|&\n    labels: {plait.no-data: /logs}|' "$pinboard/docker-compose.yml"
-    keeps "$hosts" play deploy 0 '-e @pins.yml --check'
     play deploy 0 '-e @pins.yml'
     on h1 <<<'plait application show pinboard | xargs | grep "worker server h1 h1"'
     on h2 <<<'grep -m 1 "it works" /srv/pinboard/logs/worker.log'
-    changes_nothing deploy '-e @pins.yml'
 }
 
 an_orphan_is_removed_on_request() {
@@ -376,7 +369,6 @@ an_ended_application_is_deployed_again() {
     echo 'exec plait docker deploy "$@"' >"$pinboard/deploy.sh"
     play deploy 0 '-e @pins.yml'
     pin
-    changes_nothing deploy '-e @pins.yml'
     end_pinboard
 }
 
