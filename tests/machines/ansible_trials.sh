@@ -16,10 +16,11 @@ all_trials() {
     a_crash_stops_a_deployment_without_a_script
     an_untidy_project_is_deployed_after_a_failure
     a_crashing_worker_fails_a_release
-    a_changed_proxy_takes_effect
     a_label_lets_a_worker_leave_its_logs
     an_orphan_is_removed_on_request
     an_ended_application_is_deployed_again
+    a_changed_proxy_takes_effect
+    end_pinboard
     a_ci_user_deploys_through_sudo
     move_trials
     a_third_host_joins_after_a_failure
@@ -317,19 +318,6 @@ a_crashing_worker_fails_a_release() {
     sed -i 's|sh, /crash.sh|sh, /worker.sh|' "$pinboard/docker-compose.yml"
 }
 
-a_changed_proxy_takes_effect() {
-    say "nginx gets a wrong port, and then the app's load balancer"
-    sed -i s/app:8000/app:8001/ "$pinboard/nginx.conf"
-    keeps h2 play deploy 2 '-e @pins.yml'
-    has_said 502
-    sed -i s/app:8001/app:8000/ "$pinboard/nginx.conf"
-    echo 'services: {app: {labels: {plait.service: "pins:8000"}, healthcheck: {test: [CMD, curl, -f, "127.0.0.1:8000"], interval: 2s}}}' \
-        >"$pinboard/docker-compose.override.yml"
-    sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
-    play deploy 0 '-e @pins.yml'
-    pin
-}
-
 a_label_lets_a_worker_leave_its_logs() {
     place_pins 'worker: h1'
     keeps "$hosts" play deploy 2 '-e @pins.yml'
@@ -369,7 +357,19 @@ an_ended_application_is_deployed_again() {
     echo 'exec plait docker deploy "$@"' >"$pinboard/deploy.sh"
     play deploy 0 '-e @pins.yml'
     pin
-    end_pinboard
+}
+
+a_changed_proxy_takes_effect() {
+    say "nginx gets a wrong port, and then the app's load balancer"
+    sed -i s/app:8000/app:8001/ "$pinboard/nginx.conf"
+    keeps h2 play deploy 2 '-e @pins.yml'
+    has_said 502
+    sed -i s/app:8001/app:8000/ "$pinboard/nginx.conf"
+    echo 'services: {app: {labels: {plait.service: "pins:8000"}, healthcheck: {test: [CMD, curl, -f, "127.0.0.1:8000"], interval: 2s}}}' \
+        >"$pinboard/docker-compose.override.yml"
+    sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
+    play deploy 0 '-e @pins.yml'
+    pin
 }
 
 a_ci_user_deploys_through_sudo() {

@@ -9,10 +9,10 @@ Rule 4: all other hosts end with the step `judge`, because a later host's releas
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from .project_folder import workloads
+from .project_folder import Mount, workloads
 
 Container = Mapping[str, Any]
 """An entry of `docker inspect`."""
@@ -38,7 +38,7 @@ class Release(NamedTuple):
     removes_orphans: bool
 
     @property
-    def _needed(self) -> set[str]:
+    def needed(self) -> set[str]:
         """The containers of a scheduled job or an optional service come and go without a deployment."""
         return {
             name
@@ -46,23 +46,23 @@ class Release(NamedTuple):
             if self.modes.get(name, "optional") != "optional"
         }
 
-    def _containers(self, present: Iterable[Container]) -> list[tuple[str, Container]]:
+    def containers(self, present: Iterable[Container]) -> list[tuple[str, Container]]:
         return [(_label(one, "service"), one) for one in _of_project(self.config["name"], present)]
 
     def fingerprint(self, present: Iterable[Container]) -> str:
-        own = ((name, one) for name, one in self._containers(present) if name in self._needed)
+        own = ((name, one) for name, one in self.containers(present) if name in self.needed)
         made = {(name, _label(one, "config-hash"), one["Image"]) for name, one in own}
         return hashlib.sha256(json.dumps([self, sorted(made)]).encode()).hexdigest()
 
     def is_up(self, present: Iterable[Container]) -> bool:
         """Whether each server runs, and each other service runs or has ended with status 0."""
-        states = [(name, one["State"]) for name, one in self._containers(present)]
+        states = [(name, one["State"]) for name, one in self.containers(present)]
         running = {name for name, state in states if state["Status"] == "running"}
         ended = {name for name, state in states if state["Status"] == "exited" and not state["ExitCode"]}
-        return all(name in ended and self.modes[name] == "job" for name in self._needed - running)
+        return all(name in ended and self.modes[name] == "job" for name in self.needed - running)
 
     def has_orphans(self, present: Iterable[Container]) -> bool:
-        return any(name not in workloads(self.config) for name, _ in self._containers(present))
+        return any(name not in workloads(self.config) for name, _ in self.containers(present))
 
 
 class Turn(NamedTuple):
@@ -77,6 +77,28 @@ class Turn(NamedTuple):
 def is_serving(name: str, present: Iterable[Container], record: Mapping[str, Any]) -> bool:
     """Whether a project runs here, and not only since a first deployment that has never passed."""
     return not record.get("is_first") and any(one["State"]["Running"] for one in _of_project(name, present))
+
+
+def updated_in_place(
+    release: Release,
+    present: Sequence[Container],
+    mounts: Iterable[Mount],
+    *,
+    settings: Collection[str],
+    script_text: str,
+) -> set[str]:
+    """Return the mounted paths that keep their inodes, because their containers would keep the old content.
+
+    But Plait takes such a change of a writable file for the service's own, and restarts no service with data.
+    So it is replaced if Plait deploys, and the service's only data is `settings`, the laptop's own files.
+    """
+    with_data = {
+        one["service"] for one in mounts if one["kind"] == "data" and one["host_path"] not in settings
+    }
+    restarted = release.needed - with_data if not release.script or _DEPLOY in script_text else set()
+    ids = {one["Id"] for name, one in release.containers(present) if name in restarted}
+    binds = ((one["Id"], mount) for one in present for mount in one["Mounts"] if mount["Type"] == "bind")
+    return {mount["Source"] for id, mount in binds if not (mount["RW"] and id in ids)}
 
 
 def plan_turn(

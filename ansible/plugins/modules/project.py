@@ -208,11 +208,10 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
             f"all users can read {folder / name}, because a container or a build may need it: otherwise "
             "add it to plait_exclude, or run 'chmod 600' on yours"
         )
-    has_script = "deploy.sh" in new or (
-        "deploy.sh" not in changes.removed and (folder / "deploy.sh").exists()
-    )
+    scripts = [stage / "deploy.sh", *(() if "deploy.sh" in changes.removed else [folder / "deploy.sh"])]
+    script_file = next(filter(os.path.lexists, scripts), None)
     modes = {name: mode for name, mode in listed["modes"].items() if name in params["services"]}
-    script = params["command"] or ("sh deploy.sh" if has_script else "")
+    script = params["command"] or ("sh deploy.sh" if script_file else "")
     release = turns.Release(config, modes, script, params["remove_orphans"])
     turn = turns.plan_turn(release, present, record, params, has_changes=any(changes[:2]))
     result: dict[str, Any] = {"changed": turn.is_due}
@@ -228,8 +227,13 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         copying = lock(folder, os.O_RDONLY, folder)  # `plait docker deploy` takes this lock, too.
         record |= {"data": data, "deployed": "", "is_first": turn.is_first}
         save(folder, record)
-        project_folder.apply(stage, folder, changes, {mount["Source"] for mount in in_use})
         record["files"] = {name: new[name] for name in new if name not in changes.kept}
+        settings = {str(folder / name) for name in record["files"] if (stage / name).is_file()}
+        text = params["command"] or (host.output_of(module, "cat", str(script_file)) if script_file else "")
+        in_place = turns.updated_in_place(
+            release, present, listed["mounts"], settings=settings, script_text=text
+        )
+        project_folder.apply(stage, folder, changes, in_place)
         save(folder, record)
         os.close(copying)
     if params["step"] == "copy":  # A move of data comes first.

@@ -103,3 +103,24 @@ def test_the_containers_of_an_unfinished_first_deployment_are_no_older_version()
     assert turns.is_serving("shop", [WEB], {})
     assert not turns.is_serving("shop", [WEB], {"is_first": True})
     assert not turns.is_serving("shop", [INIT, container("web", project="blog")], {})
+
+
+def is_in_place(*users: Any, is_writable: bool = True, script_text: str = "", other: str = "no-data") -> bool:
+    bind = {"Type": "bind", "Source": "/shop/web.conf", "RW": is_writable}
+    present = [user | {"Id": number, "Mounts": [bind]} for number, user in enumerate(users)]
+    mounts = [{"service": "web", "kind": "data", "host_path": "/shop/web.conf"}]
+    mounts += [{"service": "web", "kind": other, "host_path": "/shop/files"}]
+    release = turns.Release(CONFIG, MODES, script_text and "sh deploy.sh", False)
+    return bool(
+        turns.updated_in_place(release, present, mounts, settings=["/shop/web.conf"], script_text=script_text)
+    )
+
+
+def test_a_mounted_file_is_replaced_only_if_plait_restarts_all_its_containers() -> None:
+    assert not is_in_place(WEB)
+    assert not is_in_place(WEB, script_text="exec plait docker deploy")
+    assert is_in_place(WEB, script_text="docker compose up -d")
+    assert is_in_place(WEB, other="data")
+    assert is_in_place(WEB, is_writable=False)
+    assert is_in_place(WEB, container("debug"))
+    assert is_in_place(WEB, container("web", project="blog"))
