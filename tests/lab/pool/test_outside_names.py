@@ -42,21 +42,25 @@ def test_the_servers_are_those_of_daemon_json_or_else_the_hosts_own(monkeypatch)
         systemd.bind(notify := str(host.directory / "notify"))
         start = f"NOTIFY_SOCKET={notify} WATCHDOG_USEC=60000000 {relay} >{host.directory}/relay.log 2>&1 &"
         monkeypatch.setattr(lab.pool, "start_relay", lambda _: engine.inside("sh", "-c", start))
+        lab.enable_host_uplink()
         lab.pool.start(docker=True, dns_upstream="")
         create_network("web", "--subnet=10.7.0.0/24", engine)
 
+        # Only Plait's resolver is asked, because Docker's fallback would hide a fault.
+        options = "--detach", "--name=client", "--net=web", f"--dns={LINK_LOCAL_V4}"
+        engine.docker("run", *options, IMAGE, "sleep", "600")
+
         def resolves(name: str) -> bool:
-            """Only Plait's resolver is asked, because Docker's fallback would hide a fault."""
-            lookup = f"--dns={LINK_LOCAL_V4}", IMAGE, "nslookup", "-type=a", name
-            return OWN_ANSWER in says(engine, "run", "--rm", "--net=web", *lookup)
+            return OWN_ANSWER in says(engine, "exec", "client", "nslookup", "-type=a", name)
 
         with dns_server(netns.RUN_NETNS / host.namespace, "127.0.0.53"):
-            assert resolves(OWN_NAMES[0])
+            wait_until(lambda: resolves(OWN_NAMES[0]), "the stub answers", timeout_s=30)
 
         with dns_server(netns.RUN_NETNS / lab.provider.far) as clients:
             engine.inside("sh", "-c", f"echo '{json.dumps({'dns': [FAR_V4]})}' >/etc/docker/daemon.json")
-            wait_until(lambda: resolves(OWN_NAMES[0]), "the server of daemon.json answers", timeout_s=60)
-            assert clients
+            wait_until(
+                lambda: resolves(OWN_NAMES[0]) and clients, "the server of daemon.json answers", timeout_s=60
+            )
 
         engine.docker("run", "--detach", "--net=web", "--label=plait.traefik=8099", IMAGE, "sleep", "600")
         wait_until(lambda: "its host has no agent" in notices(lab, host), "a notice has Traefik's port")
