@@ -99,7 +99,9 @@ class LogHost:
             status = self.containers[id].status if what == "logs" and status == 200 else status
             writer.write(b"HTTP/1.0 %d Any\r\n\r\n" % status)
             if what != "logs" or status != 200:
-                answer: dict[str, Any] = {"ApiVersion": "1.41", "Config": {}} if status == 200 else {"message": "no way"}
+                answer: dict[str, Any] = (
+                    {"ApiVersion": "1.41", "Config": {}} if status == 200 else {"message": "no way"}
+                )
                 if status == 200 and (shown := self.containers.get(id)):
                     answer["State"] = {"Running": shown.is_running, "Health": shown.health}
                 writer.write(json.dumps(answer).encode())
