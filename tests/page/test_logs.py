@@ -1,5 +1,6 @@
 """The logs of containers in a real browser, over TLS, from hosts on loopback."""
 
+import signal
 from contextlib import closing
 
 import pytest
@@ -140,6 +141,22 @@ def test_a_log_keeps_each_line_once_through_a_restart_of_the_api(site, add, show
     texts(page).to_have_text(["before", "warning", "meanwhile"])
     summary(page).to_have_text("3 lines · following")
     expect(page.get_by_role("alert")).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_a_silent_server_counts_as_an_outage(site, add, browser):
+    add("quiet", state="running").say(b"before\n")
+    with closing((tab := Tab(browser)).page) as page:
+        page.clock.install()
+        texts(tab.visit(site.server, token=site.member, view="logs", logs="quiet")).to_have_count(1)
+        site.server.process.send_signal(signal.SIGSTOP)
+        try:
+            page.clock.fast_forward(41_000)
+            summary(page).to_have_text("1 line · trying again")
+            expect(page.get_by_role("status")).to_have_text("Not connected")
+        finally:
+            site.server.process.send_signal(signal.SIGCONT)
+        summary(page).to_have_text("1 line · following")
 
 
 def test_a_hidden_tab_keeps_its_lines_and_gets_those_that_it_has_missed(site, add, show):

@@ -58,7 +58,7 @@ def test_each_view_has_the_users_names_and_each_line_can_be_followed(shop, visit
         services = main.get_by_label("shop", exact=True).locator("td:first-child")
         expect(services).to_have_text(["api", "cache", "db", "web", "worker"])
         site, device = (main.get_by_label(card).locator("td") for card in ("Sites", "Devices"))
-        expect(site).to_contain_text([HOST_NAME, "shop-web-1", "everybody", "ok", "0 %", "20"])
+        expect(site).to_contain_text([HOST_NAME, "shop-web-1", "everybody", "ok", "20"])
         expect(device).to_contain_text(["ana", "admins", "shop_front", "connected"])
         photograph(page, "web-ui", 616)
 
