@@ -1,6 +1,14 @@
 """The faults of sites and of proxies."""
 
-from plait.model.health.fault_kinds import HOST_FAILURES
+from plait.features.https.settings import COMPONENT
+from plait.model.health.fault_kinds import (
+    HOST_FAILURES,
+    SERVICE_DEAD,
+    SERVICE_FAILED,
+    SERVICE_RESTARTS,
+    SERVICE_STOPPED,
+    SERVICE_UNHEALTHY,
+)
 from plait.model.health.faults import FaultKind
 
 JOURNAL = "'journalctl -u plait-proxy'"
@@ -84,6 +92,19 @@ BACKEND_NO_HTTP = FaultKind(
     is_warning=True,
     spares_host=True,
 )
+FAILING = FaultKind(
+    "site-failing",
+    "its backends answer its visitors with errors (5xx)",
+    "see 'plait logs {containers} --tail 20{options}'",
+    explained_by=tuple(
+        kind.code for kind in (SERVICE_STOPPED, SERVICE_UNHEALTHY, SERVICE_RESTARTS, SERVICE_FAILED)
+    ),
+)
+WITHOUT_BACKEND = (
+    *(kind.code for kind in (SERVICE_DEAD, NO_PORT, BACKEND_SILENT, BACKEND_NO_HTTP)),
+    COMPONENT,
+)
+"""The codes in a proxy's report by which no backend answers at all."""
 SCHEME_HTTP = FaultKind(
     "site-scheme-http",
     "the scheme in plait.http={label!r} has no effect, because port 80 always redirects to HTTPS",

@@ -93,7 +93,8 @@ class HttpRouteRow(TypedDict):
     """A host name with its service. `containers` are the ports whose labels declare it.
 
     `state`: ok, unknown, or the code of a fault that a proxy's checks have found. `expires`: the earliest
-    expiry of the proxies' certificates.
+    expiry of the proxies' certificates. `error_percent`: the share of 5xx among the backends' answers in the
+    last five minutes, at the proxy with the highest one; null if no proxy counts them.
     """
 
     name: str
@@ -110,6 +111,7 @@ class HttpRouteRow(TypedDict):
     strip: bool
     backend_port: int | None
     state: str
+    error_percent: int | None
     expires: str | None
 
 
@@ -124,6 +126,9 @@ async def route_rows(intent: Intent, routes: Sequence[HttpRoute]) -> list[HttpRo
     def row(route: HttpRoute) -> HttpRouteRow:
         options, service = route.options, by_id.get(route.service)
         expiries = (report.certificates.get(route.host) for report in reports)
+        percents = (
+            report.error_percents[route.name] for report in reports if route.name in report.error_percents
+        )
         return row_of(HttpRouteRow, HttpRouteFields, route) | {
             "service": called.get(route.service, route.service),
             "containers": sorted(called.get(id, id) for id in route.containers),
@@ -135,6 +140,7 @@ async def route_rows(intent: Intent, routes: Sequence[HttpRoute]) -> list[HttpRo
             "strip": options.strip,
             "backend_port": None if service is None else _backend_port(route, service),
             "state": state_of(route, reports),
+            "error_percent": max(percents, default=None),
             "expires": utc_text(min(filter(None, expiries), default=None)),
         }
 

@@ -226,7 +226,8 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
 class ProxyReport(Entity, frozen=True, kw_only=True, gc=False):
     """One proxy's checks. `certificates`: the expiry by host name, in seconds since 1970.
 
-    `faults`: by the name of each route that it serves, the code of its fault, or "".
+    `faults`: by the name of each route that it serves, the code of its fault, or "". `failing`: the routes
+    whose visitors get errors. `error_percents`: the recent share of those, for each route that it counts.
     """
 
     kind: ClassVar[str] = "proxy report"
@@ -234,6 +235,8 @@ class ProxyReport(Entity, frozen=True, kw_only=True, gc=False):
     host: str
     certificates: dict[str, int] = msgspec.field(default_factory=dict)
     faults: dict[str, str] = msgspec.field(default_factory=dict)
+    failing: tuple[str, ...] = ()
+    error_percents: dict[str, int] = msgspec.field(default_factory=dict)
 
 
 def port_of(service: Service, number: int | None) -> int:

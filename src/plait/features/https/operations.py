@@ -18,7 +18,7 @@ from plait.operations.results import Columns, Result, tabulated
 LIST = ListOf(
     HttpRouteRow,
     Columns(
-        ("name", "service", "port", "containers", "backend_port", "state", "expires"),
+        ("name", "service", "port", "containers", "backend_port", "state", "expires", "error_percent"),
         if_any=("allow", "users"),
         wide=("redirects", "id"),
     ),

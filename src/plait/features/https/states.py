@@ -18,10 +18,11 @@ from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
 from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
+from plait.intent.lookup.known_hosts import older_agents
 from plait.model.checks import Invalid
 from plait.model.compose.applications import project_option
 from plait.model.entities import Network, Port
-from plait.model.health.causes import on_hosts
+from plait.model.health.causes import at_port, on_hosts
 from plait.model.health.faults import Fault
 from plait.model.security.policy import Group, Protocol
 from plait.model.services import Backend, Service
@@ -52,6 +53,7 @@ def state_of(route: HttpRoute, reports: Sequence[ProxyReport]) -> str:
     if route.is_stopped:
         return faults.STOPPED.code
     codes = [report.faults.get(route.name) for report in reports] or [faults.NO_PROXY.code]
+    codes += [faults.FAILING.code for report in reports if route.name in report.failing]
     return next(filter(None, codes), "unknown" if None in codes else "ok")
 
 
@@ -60,7 +62,8 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
     if not routes:
         return ()
-    hosts = [each.host or "" for each in await proxies(store)]
+    reports = await read_reports(store)
+    hosts = [report.host for report in reports]
     records = await read_all(store, {keys.service(each.service) for each in routes})
     services = {each.id: each for each in readable(Service, records)}
     filtered = await _filtered(store, list(services))
@@ -80,10 +83,30 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             problem = await _denial(store, service, number) if service.id in filtered else None
         if not hosts:
             problem = faults.NO_PROXY()
+        if problem is None and _only_answers_fail(route, reports) and not await older_agents(store):
+            problem = await _failing(store, service)
         problems = (*([problem] if problem else ()), *_option_faults(route, by_name))
         condition = "ok" if all(fault.kind.is_notice for fault in problems) else "failing"
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
     return (*found, *await _closed(store, routes), *await _lost(store, hosts))
+
+
+def _only_answers_fail(route: HttpRoute, reports: Sequence[ProxyReport]) -> bool:
+    """Whether a proxy counts errors, and has found no fault of the backends that is a problem already."""
+    return any(
+        route.name in report.failing and report.faults.get(route.name) not in faults.WITHOUT_BACKEND
+        for report in reports
+    )
+
+
+async def _failing(store: Store, service: Service) -> Fault:
+    backends = readable(Backend, (await store.snapshot(keys.backend.prefix(service.id))).items)
+    ports = list(readable(Port, await read_all(store, set(ports_of_backends(backends)))))
+    containers = sorted({port.workload for port in ports if port.workload})
+    fault = faults.FAILING(containers=" ".join(containers[:3]), options=project_option(service.project))
+    if not containers:
+        fault = fault.with_remedy(f"see the logs of the backends of service {service.name!r}")
+    return fault.caused_by(*sorted(set(map(at_port, ports))))
 
 
 async def _closed(store: Store, routes: Sequence[HttpRoute]) -> list[ObjectOverview]:

@@ -26,6 +26,7 @@ _NO_ANSWER = (
     faults.BACKEND_NO_TLS.code,
     faults.BACKEND_NO_HTTP.code,
     faults.CUSTOM_REFUSED.code,
+    faults.FAILING.code,
 )
 
 
@@ -82,7 +83,7 @@ async def _onwards(intent: Intent, route: HttpRoute, proxy: Port, first: WhyVerd
     second.notes = (f"{at} takes the connection to {route.name}{login} and opens this one", *second.notes)
     second.firewalls += first.firewalls
     for report in await read_reports(intent.store):
-        code = report.faults.get(route.name)
+        code = report.faults.get(route.name) or (faults.FAILING.code if route.name in report.failing else "")
         if report.host == proxy.host and code and second.passes:
             text = f"{at} reports the fault {code}: see 'plait status'"
             is_served = code not in _NO_ANSWER and route.host in report.certificates

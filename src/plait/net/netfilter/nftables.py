@@ -6,13 +6,16 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping
 
 from plait.net.devices.namespaces import output, run
-from plait.net.ip.netlink_messages import attributes, join, messages
+from plait.net.ip.netlink_messages import DUMP, ask, attribute, attributes, join, messages
 
 _NETLINK_NETFILTER, _NFNLGRP_NFTABLES = 12, 7
 _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 """NFT_MSG_NEW* and NFT_MSG_DEL* of tables, chains and rules. Sets change often, and matter to no check."""
 _GENERIC_BYTES, _NEW_RULE, _TABLE, _CHAIN = 4, 6, 1, 2  # nfgenmsg, NFT_MSG_NEWRULE, NFTA_RULE_*
 _NEW_CHAIN, _NEW_GENERATION, _CHAIN_NAME = 10 << 8 | 3, 10 << 8 | 15, 3  # NFT_MSG_*, NFTA_CHAIN_NAME
+_GET_ELEMENTS, _SET, _ELEMENTS = 10 << 8 | 13, 2, 3  # NFT_MSG_GETSETELEM, NFTA_SET_ELEM_LIST_*
+_KEY, _PACKETS = (1, 1), (7, 2, 2)
+"""The paths of attributes in an element: NFTA_SET_ELEM_KEY and NFTA_SET_ELEM_EXPR, down to their values."""
 _NOTICE_BYTES = 256 * 1024
 _MARK = "written-by-plait"
 """A chain that each write adds and deletes first. Its notice tells Plait's transactions from others."""
@@ -76,6 +79,23 @@ def chain(name: str, rules: Iterable[str], *, hook: str = "") -> str:
     """
     lines = (f"type {hook};", *rules) if hook else rules
     return f"chain {name} {{\n" + "".join(f"    {line}\n" for line in lines) + "}"
+
+
+def counted_elements(table: str, name: str) -> Iterator[tuple[bytes, int]]:
+    """Yield the key and the packets of each element in a set with counters, of a table of the family inet.
+
+    It starts no program, so it may be polled. Raises OSError.
+    """
+    names = attribute(_TABLE, f"{table}\0".encode()) + attribute(_SET, f"{name}\0".encode())
+    for _, body in ask(_NETLINK_NETFILTER, _GET_ELEMENTS, DUMP, b"\1\0\0\0" + names):
+        for _, element in attributes(_nested(body[_GENERIC_BYTES:], (_ELEMENTS,))):
+            yield _nested(element, _KEY), int.from_bytes(_nested(element, _PACKETS))
+
+
+def _nested(data: bytes, path: Iterable[int]) -> bytes:
+    for kind in path:
+        data = dict(attributes(data)).get(kind, b"")
+    return data
 
 
 def subscribe() -> socket.socket:

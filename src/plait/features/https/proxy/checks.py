@@ -1,10 +1,12 @@
 """The checks of a proxy's backends, and the report of all its checks.
 
 A check opens a connection by Caddy's own path, so it also meets the translations and the security groups.
-Only a new or failing route gets a request, because more would fill the application's log.
+Only a new or failing route gets a request, or one whose visitors get errors: more would fill its log.
 """
 
 import asyncio
+import random
+import re
 import socket
 import ssl
 from collections.abc import Callable, Mapping
@@ -16,6 +18,8 @@ from time import monotonic
 from plait.agent.report.own_records import OwnReport
 from plait.features.https.faults import BACKEND_NO_HTTP, BACKEND_NO_TLS, BACKEND_SILENT
 from plait.features.https.model import BackendProtocol, ProxyReport
+from plait.features.https.proxy.answers import SiteAnswers
+from plait.features.https.proxy.namespace import CHECK_PORTS
 from plait.features.https.proxy.sites import Probe
 from plait.features.https.records import REPORT
 from plait.features.https.syntax import split_name
@@ -28,6 +32,7 @@ WORKING_S, DOUBTFUL_S, FAILING_S = 15.0, 1.0, 3.0
 """The pause after a check that has passed, after the first that has failed, and after further ones."""
 _TIMEOUT_S = 2.5
 _AT_ONCE = 64
+_GOOD = re.compile(rb"HTTP/1\.[01] [1-4]")
 
 
 class BackendChecks:
@@ -35,6 +40,7 @@ class BackendChecks:
 
     def __init__(self, namespace: str, on_change: Callable[[], None]) -> None:
         self.results: dict[str, Fault | None] = {}
+        self.answers = SiteAnswers()
         self._namespace = namespace
         self._on_change = on_change
         self._probes: Mapping[str, Probe] = {}
@@ -73,11 +79,16 @@ class BackendChecks:
         loop, host = asyncio.get_running_loop(), split_name(name)[0]
         create = partial(socket.socket, socket.AF_INET6 if ":" in probe.target.alias else socket.AF_INET)
         fault = replace(BACKEND_SILENT(site=name, host=host, port=probe.port), service=probe.service)
+        is_proven = (name, None) in self.results.items() and not self.answers.needs_check(name)
+        asks = probe.protocol is BackendProtocol.HTTP and not is_proven
         with (
             suppress(OSError, namespaces.NamespaceUnusable),
             await to_its_end(partial(namespaces.inside, self._namespace, create)) as client,
         ):
             client.setblocking(False)
+            if asks:
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                client.bind(("", random.choice(CHECK_PORTS)))
             async with asyncio.timeout(_TIMEOUT_S):
                 await loop.sock_connect(client, tuple(probe.target))
                 if probe.protocol is BackendProtocol.HTTPS:
@@ -88,24 +99,27 @@ class BackendChecks:
                         asyncio.Protocol, sock=client.dup(), ssl=context, server_hostname=host
                     )
                     transport.close()
-            is_proven = probe.protocol is not BackendProtocol.HTTP or (name, None) in self.results.items()
-            if is_proven or await _speaks_http(client, name):
+            if not asks:
+                return None
+            answer = await _ask(client, name)
+            self.answers.checked(name, is_good=_GOOD.match(answer or b"") is not None)
+            # Any status counts, and so does silence, because an application's first answer may be slow.
+            if answer is None or (answer and b"HTTP/".startswith(answer[:5])):
                 return None
             return BACKEND_NO_HTTP(site=name, port=probe.port)
         return fault
 
 
-async def _speaks_http(client: socket.socket, name: str) -> bool:
-    """Any status counts, and so does silence, because an application's first answer may be slow."""
+async def _ask(client: socket.socket, name: str) -> bytes | None:
+    """Return the beginning of the answer to a request; None after a timeout."""
     loop, (host, path) = asyncio.get_running_loop(), split_name(name)
     head = f"HEAD {path}/ HTTP/1.1", f"Host: {host}", "User-Agent: plait-check", "Connection: close", "", ""
     try:
         async with asyncio.timeout(_TIMEOUT_S):
             await loop.sock_sendall(client, "\r\n".join(head).encode())
-            answer = await loop.sock_recv(client, 4096)
+            return await loop.sock_recv(client, 4096)
     except OSError as error:
-        return isinstance(error, TimeoutError)
-    return bool(answer) and b"HTTP/".startswith(answer[:5])
+        return None if isinstance(error, TimeoutError) else b""
 
 
 class ReportWriter(OwnReport[ProxyReport]):

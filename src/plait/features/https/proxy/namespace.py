@@ -1,4 +1,4 @@
-"""The links, routes and translations in the proxy's namespace.
+"""The links, routes, translations and counters in the proxy's namespace.
 
     leaving    SOURCE --> alias          becomes   the proxy's port --> the service, on its network's link
     arriving   the service --> the port  becomes   alias --> SOURCE
@@ -6,15 +6,19 @@
 Rule 1: this translation has no state, so it survives any restart, and equal addresses can't be mixed.
 Rule 2: only answers and the requests of devices arrive from a network, and the namespace forwards nothing.
 Rule 3: the port that Caddy dials becomes the service's by DNAT, so a change of it moves only new connections.
+Rule 4: the kernel counts the backends' answers by their status lines, which begin a segment in HTTP/1.
 Source: nft(8), "payload statement".
 """
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from ipaddress import ip_address
+from itertools import product
 from typing import NamedTuple
 
 from plait.features.https.model import HTTP_PORT, HTTPS_PORT
 from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
+from plait.features.https.proxy.answers import Answers
 from plait.features.https.proxy.caddy_config import Target
 from plait.model.routing.host_uplink import version_of
 from plait.net.devices import namespaces
@@ -24,6 +28,12 @@ from plait.net.ip import sysctl
 from plait.net.netfilter import nftables
 
 PUBLIC_INTERFACE = "public"
+CHECK_PORTS = range(2100, 8000)
+"""The source ports of the checks' requests, whose answers are not counted. Caddy's are higher."""
+_TABLE = "plait-proxy"
+_FIRST_DIGITS = {"errors": hex(ord("5")), "others": f"{hex(ord('2'))}-{hex(ord('4'))}"}
+_HEADER_WORDS = 8, 5
+"""The length of a TCP header with and without timestamps. `@ih` would need Linux 5.16."""
 _IP = {4: "ip", 6: "ip6"}
 _SETTINGS = {
     # A new namespace inherits the host's forwarding.
@@ -65,7 +75,7 @@ class Wiring:
     ports: Mapping[Target, int] = field(default_factory=dict)
 
     def chains(self) -> list[str]:
-        """Return the chains of the namespace's table of nftables."""
+        """Return the chains and sets of the namespace's table of nftables."""
         leaving, arriving = list[str](), ['iifname "lo" accept']
         for version, ip in _IP.items():
             arriving.append(f'iifname "{PUBLIC_INTERFACE}" {ip} saddr {ALIASES[version]} drop')
@@ -92,6 +102,7 @@ class Wiring:
             # The connection tracker must see only aliases, so both chains are on its far side.
             nftables.chain("leaving", leaving, hook="filter hook postrouting priority 200; policy drop"),
             nftables.chain("arriving", arriving, hook="filter hook prerouting priority raw; policy drop"),
+            *_counters(),
         ]
 
     def _dnat(self) -> Iterator[str]:
@@ -108,6 +119,33 @@ class Wiring:
         return found
 
 
+def _counters() -> Iterator[str]:
+    """Yield the sets that count by target, which outlast a write of the table, and their chains."""
+    entries = [f'iifname "{PUBLIC_INTERFACE}" accept', f"tcp dport < {CHECK_PORTS.stop} accept"]
+    for version, name in product(_IP, _FIRST_DIGITS):
+        kind = f"type ipv{version}_addr . inet_service; flags dynamic, timeout; timeout 1d; size 65535"
+        yield f"set {name}{version} {{ {kind}; }}"
+    for words in _HEADER_WORDS:
+        start, rules = 32 * words, []
+        for (version, ip), (name, digits) in product(_IP.items(), reversed(_FIRST_DIGITS.items())):
+            count = f"update @{name}{version} {{ {ip} saddr . tcp sport counter }}"
+            rules.append(f"@th,{start + 72},8 {digits} {count} accept")
+        yield nftables.chain(f"status{words}", rules)
+        entries.append(f"tcp doff {words} @th,{start},56 0x{b'HTTP/1.'.hex()} goto status{words}")
+    # The source port is the dialled one only after the reverse of the DNAT.
+    yield nftables.chain("answers", entries, hook="filter hook input priority 200")
+
+
+def answers() -> dict[Target, Answers]:
+    """Return the answers of each target so far. It has to run in the namespace. Raises OSError."""
+    counts: dict[Target, dict[str, int]] = {}
+    for version, name in product(_IP, _FIRST_DIGITS):
+        for key, packets in nftables.counted_elements(_TABLE, f"{name}{version}"):
+            target = Target(str(ip_address(key[:-4])), int.from_bytes(key[-4:-2]))
+            counts.setdefault(target, {})[name] = packets
+    return {target: Answers(**by_name) for target, by_name in counts.items()}
+
+
 def create(name: str) -> None:
     """Create the namespace, closed to all networks, unless it exists. Raises NamespaceUnusable, OSError."""
     if not namespaces.exists(name):
@@ -122,7 +160,7 @@ def apply(name: str, wiring: Wiring) -> None:
 
 def _apply(wiring: Wiring) -> None:
     sysctl.write(_SETTINGS)
-    nftables.Table("inet plait-proxy").write(*wiring.chains())
+    nftables.Table(f"inet {_TABLE}").write(*wiring.chains())
     namespaces.batch(*_links(wiring), *_routes(wiring))
 
 

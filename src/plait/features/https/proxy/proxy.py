@@ -21,8 +21,9 @@ from plait.agent.frontend import Site
 from plait.features.devices.model import Device
 from plait.features.devices.records import DEVICE
 from plait.features.https import faults, nesting
-from plait.features.https.model import ProxyReport
+from plait.features.https.model import BackendProtocol, ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
+from plait.features.https.proxy.answers import SiteAnswers
 from plait.features.https.proxy.caddy import Validity
 from plait.features.https.proxy.caddy_config import Configuration, OwnCertificate, host_names
 from plait.features.https.proxy.certificates import ca_file_faults, read_certificates
@@ -31,7 +32,7 @@ from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Wiring
 from plait.features.https.proxy.ports import ProxyPorts, interface_in
 from plait.features.https.proxy.reloads import Reloads
 from plait.features.https.proxy.sites import SitePlan, routes_to_serve
-from plait.features.https.records import ROUTE
+from plait.features.https.records import REPORT, ROUTE
 from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of
 from plait.features.https.syntax import DEVICES, split_name
 from plait.frontends.attachments import REFUSALS, Attachments
@@ -62,7 +63,7 @@ log = structlog.get_logger("plait.proxy")
 FAILURES = (*REFUSALS, namespaces.NamespaceUnusable, OSError)
 CHECK_S, ORDER_CHECK_S = 2.0, 0.5
 """The pause between two checks of Caddy, which reports nothing by itself; and while it orders."""
-CERTIFICATES_CHECK_S = 60.0
+CERTIFICATES_CHECK_S, COUNT_S = 60.0, 10.0
 
 
 class Proxy:
@@ -80,7 +81,7 @@ class Proxy:
         self._loader = caddy.Loader()
         self._reloads = Reloads()
         self._certificates: dict[str, Validity | None] = {}
-        self._checked_at = 0.0
+        self._checked_at = self._counted_at = 0.0
         self._ordering: set[str] = set()
         self._problems = {"ports": "", "caddy": ""}
         self._wiring_turn, self._caddy_turn = asyncio.Lock(), asyncio.Lock()
@@ -243,6 +244,9 @@ class Proxy:
         if wiring != self._wiring:
             await to_its_end(partial(namespace.apply, self._namespace, wiring))
             self._wiring = wiring
+        if self._plan is None:
+            reported = readable(ProxyReport, await read_all(store, [REPORT.key(self._site.config.host)]))
+            self._checks.answers = SiteAnswers(name for report in reported for name in report.failing)
         self._plan = plan
         self._checks.want(plan.probes)
         self._sites_changed.set()
@@ -285,6 +289,7 @@ class Proxy:
         try:
             probe = partial(caddy.certificates, due)
             self._certificates |= await to_its_end(partial(namespaces.inside, self._namespace, probe))
+            await self._count(plan)
         except OSError as error:
             if isinstance(error, ConnectionRefusedError):
                 await caddy.stop(settings)
@@ -306,6 +311,16 @@ class Proxy:
         of_files = [*unusable, *self._own_faults(), *ca_file_faults(settings.ca_file, time())]
         self._report_sites(plan, of_names | self._refused(), of_files)
         return ""
+
+    async def _count(self, plan: SitePlan) -> None:
+        """Read the counters of the sites whose backends speak plain HTTP. Raises OSError."""
+        sites = {
+            name: route for name, route in plan.sites.items() if route.options.backend is BackendProtocol.HTTP
+        }
+        if monotonic() - self._counted_at >= COUNT_S or sites.keys() - self._checks.answers.percents.keys():
+            read = partial(namespaces.inside, self._namespace, namespace.answers)
+            self._checks.answers.count(sites, await to_its_end(read) if sites else {}, monotonic())
+            self._counted_at = monotonic()
 
     def _refused(self) -> dict[str, Fault]:
         return {
@@ -339,9 +354,16 @@ class Proxy:
         self._write_report(codes)
 
     def _write_report(self, codes: dict[str, str]) -> None:
-        host = self._site.config.host
+        host, answers = self._site.config.host, self._checks.answers
         expiries = {name: int(valid.last.timestamp()) for name, valid in self._certificates.items() if valid}
-        self.report.set(host, ProxyReport(host=host, certificates=expiries, faults=codes))
+        report = ProxyReport(
+            host=host,
+            certificates=expiries,
+            faults=codes,
+            failing=answers.failing,
+            error_percents=answers.percents,
+        )
+        self.report.set(host, report)
 
     def _report(self, **problems: str) -> None:
         self._problems |= problems

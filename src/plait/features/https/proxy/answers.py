@@ -1,0 +1,117 @@
+"""The sites whose visitors get errors, by the counts of their backends' answers. Pure; `now` is monotonic.
+
+Rule 1: a site fails once it has given `MIN_ERRORS` over `LASTS_S`, and nearly nothing else since the first.
+Rule 2: a failure does not end by a lack of visitors, or by a stray good answer such as robots.txt.
+Rule 3: a check never starts a failure. It ends one only if it has failed, too, because "/" may be static.
+Rule 4: the shares change at most once in `LASTS_S`, or with a failure, which bounds the writes to the store.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from math import ceil, inf
+from typing import NamedTuple
+
+from plait.features.https.proxy.caddy_config import Route, Target
+
+MIN_ERRORS, LASTS_S = 3, 60.0
+SHARE_WINDOW_S = 300.0
+FORGOTTEN_S = 3600.0
+"""Errors that are no failure yet don't add up over a longer pause."""
+GOOD_TO_END, GOOD_AGAINST_CHECK = 3, 20
+"""The good answers beyond the errors that end a failure; and those while the check fails."""
+_ERRORS_PER_OTHER = 9
+
+
+class Answers(NamedTuple):
+    """The numbers of answers with the status 5xx, and with 2xx to 4xx."""
+
+    errors: int = 0
+    others: int = 0
+
+
+@dataclass(slots=True)
+class _Streak:
+    """`good`: the answers that count towards its end. `check_fails` None: no check since an error."""
+
+    first: float
+    last: float
+    errors: int = 0
+    good: int = 0
+    check_fails: bool | None = None
+
+    @property
+    def is_failure(self) -> bool:
+        return self.errors >= MIN_ERRORS and self.last - self.first >= LASTS_S
+
+
+class SiteAnswers:
+    """`percents`: by route, the share of errors in `SHARE_WINDOW_S`, rounded up.
+
+    `failing`: the routes that failed before the agent's restart.
+    """
+
+    def __init__(self, failing: Iterable[str] = ()) -> None:
+        self.percents: dict[str, int] = {}
+        self._streaks = {name: _Streak(-inf, 0.0, MIN_ERRORS, check_fails=True) for name in failing}
+        self._totals: Mapping[Target, Answers] | None = None
+        self._recent = deque[tuple[float, str, Answers]]()
+        self._shared: tuple[float, object] = -inf, None
+
+    @property
+    def failing(self) -> tuple[str, ...]:
+        return tuple(sorted(name for name, streak in self._streaks.items() if streak.is_failure))
+
+    def needs_check(self, name: str) -> bool:
+        """Whether a request of a check can show that a route has recovered."""
+        return name in self._streaks and self._streaks[name].check_fails is not False
+
+    def checked(self, name: str, *, is_good: bool) -> None:
+        if streak := self._streaks.get(name):
+            if is_good and streak.check_fails:
+                del self._streaks[name]
+            streak.check_fails = not is_good
+
+    def count(self, sites: Mapping[str, Route], totals: Mapping[Target, Answers], now: float) -> None:
+        """Take the kernel's counters, which may have begun anew. The first ones are only the baseline."""
+        before, self._totals = totals if self._totals is None else self._totals, totals
+        self._streaks = {
+            name: streak
+            for name, streak in self._streaks.items()
+            if name in sites and (streak.is_failure or now - streak.last < FORGOTTEN_S)
+        }
+        for name, route in sites.items():
+            targets = (target for target in (route.target, *route.backends) if target in totals)
+            added = [_added(before.get(target, Answers()), totals[target]) for target in targets]
+            if any(new := Answers(*map(sum, zip(*added, strict=True)))):
+                self._recent.append((now, name, new))
+                self._judge(name, new, now)
+        while self._recent and self._recent[0][0] <= now - SHARE_WINDOW_S:
+            self._recent.popleft()
+        shared_at, former = self._shared
+        if (state := (set(sites), self.failing)) != former or now - shared_at >= LASTS_S:
+            self._shared, self.percents = (now, state), dict.fromkeys(sites, 0) | self._percents()
+
+    def _judge(self, name: str, new: Answers, now: float) -> None:
+        streak = self._streaks.setdefault(name, _Streak(now, now))
+        if new.errors and not streak.check_fails:
+            streak.check_fails = None
+        if streak.is_failure:
+            streak.good = max(0, streak.good + new.others - new.errors)
+            has_ended = streak.good >= (GOOD_AGAINST_CHECK if streak.check_fails else GOOD_TO_END)
+        else:
+            has_ended = new.errors < _ERRORS_PER_OTHER * new.others
+            streak.errors, streak.last = streak.errors + new.errors, now
+        if has_ended:
+            del self._streaks[name]
+
+    def _percents(self) -> dict[str, int]:
+        errors, answers = Counter[str](), Counter[str]()
+        for _, name, new in self._recent:
+            errors[name] += new.errors
+            answers[name] += sum(new)
+        return {name: ceil(100 * errors[name] / count) for name, count in answers.items()}
+
+
+def _added(before: Answers, total: Answers) -> Answers:
+    return Answers(*(new - old if new >= old else new for old, new in zip(before, total, strict=True)))
