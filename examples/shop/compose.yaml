@@ -64,6 +64,8 @@ services:
     restart: "no"
     networks: [back]
     profiles: [jobs]
+    labels:
+      plait.migration: "true" # Each deployment runs it first.
 
 networks:
   front: {}

@@ -223,7 +223,7 @@ the_shop_is_deployed_ten_times() {
             before=$(on_each "$hosts" "$running" | sort)
             deploy "$version" 'DROP TABLE absent' 1
             [ "$(on_each "$hosts" "$running" | sort)" = "$before" ] || fail "a failed migration has replaced a container"
-            on_each "$hosts" 'docker logs shop-migrate 2>&1 | grep "absent.* does not exist"; rm source/app/migrations/104.sql'
+            on_each "$hosts" 'grep "absent.* does not exist" deployed; rm source/app/migrations/104.sql'
             continue
         elif [ "$version" = 07 ]; then
             on_each "$hosts" 'sed -i "/^services:/a\\  mailer: {image: shop-base, command: [sleep, 1d], restart: always, networks: [front]}" source/compose.yaml'

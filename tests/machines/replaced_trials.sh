@@ -76,9 +76,9 @@ the_upgrade_guards_the_data() {
 a_placement_alone_moves_nothing() {
     move_is_refused h4 'cd shop; plait docker move --all' 'would get a separate copy'
     on h1 <<<'plait application place shop db h2 h4'
-    move_is_refused h4 'cd shop; sh deploy.sh' 'would get a separate copy'
+    move_is_refused h4 'cd shop; plait docker deploy' 'would get a separate copy'
     on h1 <<<'plait application place shop db h4'
-    move_is_refused h4 'cd shop; sh deploy.sh' 'still runs on h2'
+    move_is_refused h4 'cd shop; plait docker deploy' 'still runs on h2'
     status_has h1 "belongs to h4, but its data is on h2.*'plait application place shop db h2'"
     on h1 <<<'plait application place shop db h2'
 }
@@ -110,9 +110,9 @@ the_backup_is_restored() {
     on h4 <<<"plait cluster join $(token)"
     within 60 "the status asks for the data" status_has h1 "'db' runs nowhere.*needs the data first"
     move_is_refused h4 'cd shop; plait docker move' 'the machine that was h4 before'
-    move_is_refused h4 'cd shop; sh deploy.sh' 'is empty here'
+    move_is_refused h4 'cd shop; plait docker deploy' 'is empty here'
     cp "$place/orders.tar" "$place/h4/root"
-    OWN_VALUES='s/^sh /DOCKER_BUILDKIT=0 &/' walk $guide '^## Replace a dead'
+    OWN_VALUES='s/^plait docker deploy/DOCKER_BUILDKIT=0 &/' walk $guide '^## Replace a dead'
 }
 
 the_manager_boots_from_its_snapshot() {

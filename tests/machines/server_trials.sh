@@ -63,8 +63,7 @@ a_host_is_added() {
 
 deploy() { # $1: the version
     on_each "$hosts" "rm -r notes; cp -r source notes; cd notes; echo ENV VERSION=$1 >>Dockerfile
-        sed 's/shop-/notes-/; s/\"api\"/app/' /usr/share/doc/plait/examples/shop/deploy.sh >deploy.sh
-        DOCKER_BUILDKIT=0 sh deploy.sh >deployed 2>&1 || { cat deployed; exit 1; }"
+        DOCKER_BUILDKIT=0 plait docker deploy >deployed 2>&1 || { cat deployed; exit 1; }"
     serves "$1"
 }
 

@@ -21,6 +21,8 @@ from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
+FORMER_SCRIPT = Path(__file__).with_name("deploy-0.5.0.sh")
+"""Users have copied it into their projects."""
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +107,8 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
             ]
             while not all(job.done() for job in jobs):
                 assert shop.buy("tea")["state"] == "paid"
-        print(*(job.result() for job in jobs))
+        print(*(outputs := [job.result() for job in jobs]))
+        assert all(('table "absent" does not exist' in output) == bool(code) for output in outputs)
         return [folder.running() for folder in folders]
 
     check_out(1)
@@ -123,10 +126,10 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
     assert changed == [{"api"}, {"api", "worker"}]
     check_out(3, "DROP TABLE absent")
     assert deploy(1) == second
-    assert 'table "absent" does not exist' in h2.run("docker", "logs", "shop-migrate")
 
 
-def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders):
+@pytest.mark.parametrize("copied", [EXAMPLE / "deploy.sh", FORMER_SCRIPT], ids=["present", "former"])
+def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders, copied):
     engine, page = folders[0].engine, (EXAMPLE.parents[1] / "docs/how-to/deploy.md").read_text()
     (line,) = re.findall(r"^ci (ALL=.*)/usr/bin/plait$", page, re.MULTILINE)
     api = f"{SERVER}, hostname: '${{VERSION:?}}', healthcheck: {{test: [CMD, sleep, '0'], interval: 3s}}"
@@ -134,11 +137,15 @@ def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders
     with TemporaryDirectory() as home:
         h1 = Folder(engine, Path(home, "shop"))
         h1.write({"compose.yaml": f"services: {{api: {{{api}}}, migrate: {{{job}}}}}"})
-        shutil.copy(EXAMPLE / "deploy.sh", h1.path)
+        shutil.copy(copied, h1.path / "deploy.sh")
+        # The file with a user's logins also has this setting, which shows in each container.
+        Path(home, "config.json").write_text('{"proxies": {"default": {"noProxy": "mine"}}}')
+        Path(home, ".docker").symlink_to(".")
         h1.run("sh", "-ec", "touch ../docker.sock; chown -hR nobody ..; mkdir ../sudoers")
         # The mounts are in the command's own namespace. The user can't enter the lab's folder.
         script = f"""mount --bind ../sudoers /etc/sudoers.d; mount --bind {engine.socket} ../docker.sock
-            setpriv --reuid=nobody --regid=nogroup --groups={engine.socket.stat().st_gid} sh deploy.sh"""
+            setpriv --reuid=nobody --regid=nogroup --groups={engine.socket.stat().st_gid} \
+                env -u DOCKER_CONFIG HOME={home} sh deploy.sh"""
         deploy, variables = (
             ("unshare", "-m", "sh", "-ec", script),
             {"DOCKER_HOST": f"unix://{home}/docker.sock"},
@@ -147,11 +154,12 @@ def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders
         Path(home, "sudoers/plait").write_text(f"nobody {line}{plait_command()}\n")
         for version in ("v1", "v2"):
             h1.run(*deploy, VERSION=version, **variables)
-            assert engine.docker("exec", engine.docker("ps", "-q"), "hostname") == version
+            shown = engine.docker("exec", engine.docker("ps", "-q"), "sh", "-c", "hostname; echo $NO_PROXY")
+            assert shown.split() == [version, "mine"]
         assert (h1.drivers(), (h1.path / "compose.plait.yaml").owner()) == ({"plait"}, "nobody")
 
 
-def test_a_failed_release_prints_the_last_lines_of_its_container(folders):
+def test_a_copy_of_the_former_script_deploys_and_prints_the_last_lines_of_a_failed_container(folders):
     h1, job = folders[0], {"image": "lab", "command": ["sleep", "0"], "profiles": ["jobs"]}
 
     def deploy(code, broken=None, **more):
@@ -170,7 +178,7 @@ def test_a_failed_release_prints_the_last_lines_of_its_container(folders):
         }
         services["worker"] |= more
         h1.write({"compose.yaml": json.dumps({"services": {**services, "migrate": job}})})
-        return h1.run("sh", str(EXAMPLE / "deploy.sh"), code=code)
+        return h1.run("sh", str(FORMER_SCRIPT), code=code)
 
     deploy(0)
     assert "api lacks a key\nthe new api is not healthy" in deploy(1, "api")

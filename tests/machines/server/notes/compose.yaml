@@ -16,6 +16,7 @@ services:
     image: redis:7
     command: [redis-cli, -h, redis, incr, migrations]
     profiles: [jobs]
+    labels: [plait.migration=true]
   redis:
     image: redis:7
     command: [redis-server, --protected-mode, "no", --appendonly, "yes", --appendfsync, always]
