@@ -161,6 +161,11 @@ interrupt_ledger() {
 # shellcheck disable=SC2046
 kill_playbook() { kill -KILL $(descendants "$1" | tail -n +2) 2>/dev/null || true; }
 
+kill_playbook_and_h2() { # Before the stopped container is removed, so that Docker may restart it.
+    kill_playbook "$1"
+    cut_power h2
+}
+
 cut_connections() {
     local socket
     for socket in "$laptop"/.ansible/cp/*; do "$laptop/ssh" -qS "$socket" -O exit any || true; done
@@ -208,8 +213,9 @@ a_failed_start_goes_back() {
 }
 
 a_move_back_survives_a_reboot() {
-    interrupt_ledger 137 is_down -- kill_playbook
-    reboot_host h2
+    interrupt_ledger 137 is_down -- kill_playbook_and_h2
+    power_on h2
+    await_boot h2
     on h2 <<<'plait status --wait 60 >/dev/null || true'
     interrupt_ledger 137 is_starting h1 -- kill_playbook
     play_ledger 0
