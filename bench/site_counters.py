@@ -34,8 +34,7 @@ from plait.net.devices.namespaces import inside, run
 
 NAME = "page.example.com"
 _NGINX = """daemon off; master_process off; pid {0}/nginx.pid; events {{}}
-http {{ access_log off; keepalive_requests 1000000; sendfile on; server {{ listen 80; root {0};
-location = / {{ return 200 "{1}"; }} }} }}"""
+http {{ access_log off; keepalive_requests 1000000; server {{ listen 80; return 200 "{1}"; }} }}"""
 
 
 def serve(names: Namespaces, folder: Path, stack: ExitStack) -> None:
@@ -46,7 +45,6 @@ def serve(names: Namespaces, folder: Path, stack: ExitStack) -> None:
     configuration = Configuration(ProxySettings(run_dir=str(folder)), {NAME: Route(TARGET)}, [certificate])
     caddy.write_text(json.dumps(configuration.json()))
     nginx.write_text(_NGINX.format(folder, "x" * 600))
-    (folder / "large").write_bytes(bytes(1_000_000))
     for name, port, command in (
         (names.backend, 80, ("nginx", "-e", "stderr", "-c", nginx)),
         (names.proxy, 443, ("env", f"HOME={folder}", "caddy", "run", "--config", caddy)),
@@ -60,8 +58,8 @@ def listens(name: str, port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def per_request(client: str, url: str, address: str, method: str, requests: int) -> float:
-    variables = {"ADDRESS": address, "METHOD": method, "REQUESTS": str(requests), "RUNS": "1"}
+def per_request(client: str, url: str, address: str, requests: int) -> float:
+    variables = {"ADDRESS": address, "METHOD": "GET", "REQUESTS": str(requests), "RUNS": "1"}
     command = ["wrk", "-t1", "-c4", "-d120", f"-s{FRAME / 'visits.lua'}", url]
     output = inside(client, partial(subprocess.check_output, command, env=os.environ | variables, text=True))
     return float(re.findall(r"window\t\d+\t(\d+)", output)[0]) / requests
@@ -73,10 +71,8 @@ def measure(runs: int) -> None:
         serve(names, Path(stack.enter_context(tempfile.TemporaryDirectory())), stack)
         visitor, direct = f"https://{NAME}/", f"http://{NAME}:{TARGET.port}/"
         loads = {
-            "a page without Caddy": (names.proxy, direct, TARGET.alias, "GET", 1000),
-            "a page by HTTPS": (names.visitor, visitor, PUBLIC, "GET", 500),
-            "a POST by HTTPS": (names.visitor, visitor, PUBLIC, "POST", 250),
-            "1 MB by HTTPS": (names.visitor, f"{visitor}large", PUBLIC, "GET", 4),
+            "a page without Caddy": (names.proxy, direct, TARGET.alias, 1000),
+            "a page by HTTPS": (names.visitor, visitor, PUBLIC, 500),
         }
         for what, load in loads.items():
             counted, uncounted = [], []
