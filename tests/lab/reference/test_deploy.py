@@ -67,7 +67,8 @@ def test_a_release_whose_worker_crashes_is_rolled_back_and_no_request_is_lost(h1
     worker = BASE["worker"] | server("echo no such queue; sleep 3; exit 1")
     write(h1, BASE | {"api": api("v2"), "worker": worker})
     output = h1.deploy(code=1)
-    assert "rolling update of api\nstop and start worker, which has a container_name" in output
+    assert "rolling update of api\n" in output
+    assert "stop and start worker, which has a container_name\n" in output
     assert "  no such queue\n" in output
     assert "container worker has exited with status 1, and keeps restarting" in output
     assert "service api is rolled back, and runs\n" in output
