@@ -4,6 +4,7 @@ import dataclasses
 import os
 from datetime import UTC, datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import msgspec
 import pytest
@@ -19,6 +20,13 @@ from plait.net.docker.containers import Container
 
 STARTS, FALTERS, FAILS, UNKNOWN = Verdict
 ROLLS = {"labels": {"plait.service": "api:80"}, "healthcheck": {"test": ["CMD", "true"]}}
+
+
+@pytest.fixture
+def tmp_path():
+    """The usual one may be in /dev/shm, and nothing below /dev is data."""
+    with TemporaryDirectory(dir="/var/tmp") as folder:
+        yield Path(folder)
 
 
 def container(status="running", *, at=100, health="", policy="", labels=None, mounts=(), id="a", **state):

@@ -69,9 +69,11 @@ def watched(project: Project, container: Container) -> Iterator[Mount]:
     ]
     for mount in container.mounts or ():
         path = Path(mount.source)
-        is_own = path.is_dir() and path.is_relative_to(project.files.folder.files[0].parent)
+        is_own = (path.is_dir() or path.is_file()) and path.is_relative_to(
+            project.files.folder.files[0].parent
+        )
         is_written = any(path.is_relative_to(other) or other.is_relative_to(path) for other in written)
-        if mount.type == "bind" and is_data("bind", mount.source) and (is_own or path.is_file()):
+        if mount.type == "bind" and (is_own or (is_data("bind", mount.source) and path.is_file())):
             is_data_here = any(
                 m.location == mount.source for m in project.data_mounts(container.origin.service)
             )
