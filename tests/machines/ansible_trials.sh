@@ -368,6 +368,8 @@ a_changed_proxy_takes_effect() {
     echo 'services: {app: {labels: {plait.service: "pins:8000"}, healthcheck: {test: [CMD, curl, -f, "127.0.0.1:8000"], interval: 2s}}}' \
         >"$pinboard/docker-compose.override.yml"
     sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
+    has_said 'begin with --limit h2' # The load balancer's name exists only once h2 has the label.
+    play deploy 0 '-e @pins.yml --limit h2'
     play deploy 0 '-e @pins.yml'
     pin
 }
