@@ -60,6 +60,7 @@ else:
 
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
 _MAPS |= {"exits", "networks", "options", "own_addresses", "records", "silent_s"}
+_MAPS |= {"counts", "digests", "former", "replicas", "runs"}
 """The fields whose values have any keys, so that a further key is no unknown field."""
 
 
@@ -71,7 +72,7 @@ def released(name: str) -> bytes:
 def _extended(value: Any, field: str = "") -> Any:
     if isinstance(value, list):
         return [_extended(each) for each in value]
-    if not isinstance(value, dict) or field in ("files", "labels"):
+    if not isinstance(value, dict) or field in ("files", "inspection", "labels"):
         return value
     if field in _MAPS:
         return {name: _extended(each) for name, each in value.items()}
@@ -314,6 +315,14 @@ def _read_restarts(file: Path) -> Any:
     return import_module("plait.agent.restarts").last_error(config)
 
 
+def _write_deployment(folder: Path) -> bytes:
+    from plait.docker.deploy.notes import Former, Notes, Run
+
+    runs, former = {"a": Run("now", {"/a": "1"})}, {"api": [Former({"Id": "a"}, b"tar")]}
+    Notes({"api": 1}, runs, former, {"api": 2}).write(file := folder / "a")
+    return file.read_bytes()
+
+
 def _write_flows(folder: Path) -> bytes:
     entries = saved_flows.Entries(flows={b"key": saved_flows.SavedFlow(b"drop", 1, "port")})
     saved_flows.Journal(
@@ -446,6 +455,13 @@ FORMATS = (
     Format("host-uplink.json", "controller.docker.host_uplink", _write_order, _read_order),
     Format("last-valid-options", "agent.options.last_valid", _write_options, _read_options),
     Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts),
+    Format(
+        "deployments/shop.json",
+        "docker.deploy.notes",
+        _write_deployment,
+        lambda file: import_module("plait.docker.deploy.notes").Notes.read(file),
+        is_released=False,
+    ),
     Format(
         "br-int.flows",
         "net.ovs.vswitch.saved_flows",

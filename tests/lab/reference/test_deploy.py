@@ -87,6 +87,7 @@ BAD = {
     "no program": ({"worker": BASE["worker"] | {"command": ["absent"]}}, "absent"),
     "late crash": ({"worker": BASE["worker"] | server("sleep 4; exit 2", restart="no")}, "status 2"),
     "early end": ({"worker": BASE["worker"] | server("true")}, "status 0, and keeps restarting"),
+    "quiet end": ({"worker": BASE["worker"] | server("true", restart="no")}, "has exited with status 0"),
     "migration": (
         {"api": api("bad"), "migrate": migration("echo no table; exit 1", profiles=["x"])},
         "no table",

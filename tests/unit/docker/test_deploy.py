@@ -8,14 +8,16 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 import pytest
-from tests.unit.docker.compose.world import NAMED, TEXT, Instance, World, config_of, mounting
+from tests.unit.docker.compose.world import BLANK, NAMED, NETWORK, TEXT, Instance, World, config_of, mounting
 
 from plait.docker.compose.declarations import offer
+from plait.docker.compose.facts import ClusterFacts
 from plait.docker.deploy import judge, mounted_files, services, sites
 from plait.docker.deploy.judge import Answer, Finding, Verdict
 from plait.docker.deploy.notes import Notes, Run
 from plait.frontends.engines.labels import Site
 from plait.model.checks import Invalid
+from plait.model.compose.applications import ApplicationService
 from plait.net.docker.containers import Container
 
 STARTS, FALTERS, FAILS, UNKNOWN = Verdict
@@ -72,6 +74,28 @@ def test_a_container_works_if_it_runs_steadily_or_is_a_job_that_ended_well(one, 
     assert (finding and finding.verdict) == verdict
 
 
+@pytest.mark.parametrize(("served_s", "verdict"), [(0, None), (2, None), (86400, FAILS)])
+def test_a_worker_that_exits_with_0_is_no_job_if_it_ran_for_longer_before(served_s, verdict):
+    ended = container("exited", FinishedAt=datetime.fromtimestamp(103, UTC).isoformat())
+    finding = judge.of_container(ended, 110, patient_until=105, served_s=served_s)
+    assert (finding and finding.verdict) == verdict
+
+
+@pytest.mark.parametrize(
+    ("of_broken", "of_working", "has_failed"),
+    [
+        (FAILS, STARTS, False),
+        (FAILS, FALTERS, False),
+        (FAILS, UNKNOWN, True),
+        (STARTS, FAILS, True),
+        (FALTERS, UNKNOWN, False),
+    ],
+)
+def test_what_was_down_before_does_not_end_the_wait_for_what_worked(of_broken, of_working, has_failed):
+    findings = [Finding(container(), of_broken, "broken"), Finding(container(), of_working, "working")]
+    assert judge.has_failed(findings, lambda finding: finding.text == "working") is has_failed
+
+
 def test_a_container_may_be_unhealthy_while_others_start():
     assert judge.of_container(container(health="unhealthy"), 110, patient_until=120).verdict is FALTERS
 
@@ -103,7 +127,10 @@ def test_a_site_must_not_answer_with_a_5xx(answer, patience_s, verdict):
 @pytest.mark.parametrize(
     ("site", "needs", "log", "verdict"),
     [
-        ("a.example", (), "", UNKNOWN),
+        ("a.example", (), "", FAILS),
+        ("a.example", (), "app.plait.internal could not be resolved", UNKNOWN),
+        ("", (), "can't connect to http://app/jobs", UNKNOWN),
+        ("", (), 'File "/app/worker.py", line 3, in my-app', FAILS),
         ("", ("app",), "", UNKNOWN),
         ("", (), 'host not found in upstream "app:8000"', UNKNOWN),
         ("", ("db",), "the application lacks a key", FAILS),
@@ -112,6 +139,21 @@ def test_a_site_must_not_answer_with_a_5xx(answer, patience_s, verdict):
 def test_only_a_failure_that_may_be_due_to_an_absent_service_is_excused(site, needs, log, verdict):
     finding = Finding(container(), FAILS, "fails", site)
     assert judge.excused(finding, ["app"], needs=needs, log=log).verdict is verdict
+
+
+@pytest.mark.parametrize(("runs_on", "undeployed"), [({}, {"app", "mailer"}), ({"app": ["h2"]}, set())])
+def test_a_stopped_service_of_a_deployed_host_is_absent_but_not_undeployed(runs_on, undeployed):
+    placed = tuple(ApplicationService(name=name, hosts=("h2",)) for name in ("app", "mailer"))
+    cluster = ClusterFacts(host="h1", stored=msgspec.structs.replace(BLANK, services=placed), runs_on=runs_on)
+    assert services.absent(cluster) == {"app", "mailer"} - runs_on.keys()
+    assert services.undeployed(cluster) == undeployed
+
+
+@pytest.mark.parametrize(("address", "asked"), [("10.0.0.2", "10.0.0.2"), ("", "127.0.0.1")])
+def test_a_container_in_the_hosts_network_is_asked_on_loopback(address, asked):
+    shown = msgspec.to_builtins(container())
+    shown["NetworkSettings"]["Networks"][NETWORK]["IPAddress"] = address
+    assert sites.address_of(msgspec.convert(shown, Container)) == asked
 
 
 @pytest.mark.parametrize(
@@ -126,6 +168,14 @@ def test_only_a_failure_that_may_be_due_to_an_absent_service_is_excused(site, ne
         ({"traefik.http.routers.a.rule": "Host(`a.example`)"}, [Site("a.example", 81)]),
         ({"traefik.http.routers.a.rule": "Host(`a.example`) && PathPrefix(`/b`)"}, []),
         ({"traefik.http.routers.a.rule": "Host(`a.example`)", "traefik.enable": "false"}, []),
+        (
+            {
+                "traefik.http.routers.a.rule": "Host(`a.example`)",
+                "traefik.http.routers.a.service": "api@internal",
+                "traefik.http.services.dummy.loadbalancer.server.port": "9999",
+            },
+            [],
+        ),
     ],
 )
 def test_labels_give_the_port_and_path_at_which_a_container_is_asked(labels, expected):
@@ -167,12 +217,38 @@ def test_a_service_does_not_roll_under_a_sidecar():
 
 def test_a_wrong_value_of_a_label_is_refused():
     with pytest.raises(Invalid, match="migration of service 'api' can't be 'first': write true or"):
-        services.migrations(config_of(api={"labels": {"plait.migration": "first"}}))
+        services.check_labels(config_of(api={"labels": {"plait.migration": "first"}}))
+    with pytest.raises(Invalid, match="rolling of service 'api' can't be 'never'"):
+        services.check_labels(config_of(api={"labels": {"plait.rolling": "never"}}))
 
 
 def test_services_follow_their_dependencies():
     config = config_of(a={"depends_on": {"b": {}}}, b={"depends_on": {"c": {}}}, c={}, d={})
     assert (services.in_order(config, "abc"), services.needs(config, "a")) == (["c", "b", "a"], {"b", "c"})
+
+
+def test_a_cycle_is_refused_only_among_the_deployed_services():
+    config = config_of(a={"depends_on": {"b": {}}}, b={"depends_on": {"a": {}}}, c={})
+    assert services.in_order(config, "ac") == ["a", "c"]
+    with pytest.raises(Invalid, match="a, b depend on each other"):
+        services.in_order(config, "abc")
+
+
+def test_a_restart_reaches_the_sidecars_that_would_lose_their_network():
+    def follows(name):
+        return {"depends_on": {name: {"restart": True}}}
+
+    config = config_of(vpn={}, app=follows("vpn"), tap=follows("app"), web={"depends_on": {"vpn": {}}})
+    assert services.restarted_with(config, {"vpn"}) == {"app", "tap"}
+
+
+def test_more_replicas_stay_due_after_a_rollback():
+    notes, one = Notes(replicas={"api": 1}), [container()]
+    assert notes.count("api", 3, one) == 3
+    notes = notes.ended(project(one, api={}), {})
+    assert notes.count("api", 3, one) == 3
+    notes = notes.ended(project(one * 3, api={}), {})
+    assert notes.count("api", 3, one * 2) == 2
 
 
 @pytest.mark.parametrize(
@@ -196,6 +272,7 @@ def test_a_scale_that_was_set_by_hand_lasts_until_the_files_change_it(
 @pytest.mark.parametrize(
     ("site", "worked", "id", "is_to_blame"),
     [
+        ("", False, "ended well", True),
         ("", True, "old", True),
         ("", False, "new", True),
         ("", False, "old", False),
@@ -205,7 +282,8 @@ def test_a_scale_that_was_set_by_hand_lasts_until_the_files_change_it(
 )
 def test_a_release_is_not_rolled_back_for_what_was_down_before(site, worked, id, is_to_blame):
     findings = [Finding(container(id=id), FAILS, "", site)]
-    assert services.is_to_blame(findings, [("api", site)] * worked, ["old"]) is is_to_blame
+    before = [container("exited", id="old", ExitCode=1), container("exited", id="ended well")]
+    assert services.is_to_blame(findings, [("api", site)] * worked, before) is is_to_blame
 
 
 def test_only_a_replaced_service_without_data_is_rolled_back():
@@ -233,6 +311,21 @@ def test_a_mounted_file_has_changed_only_by_its_contents(tmp_path):
     file.write_text("two")
     os.utime(file, (1, 1))
     assert changes(noted) == {"a": [str(file)]}
+
+
+def test_a_file_that_is_edited_during_a_deployment_counts_in_the_next_one(tmp_path):
+    (file := tmp_path / "app.conf").write_text("one")
+    own = project([container(mounts=[file])], api=mounting(f"{file}:/absent:ro"))
+    noted = mounted_files.runs(own, ["api"], {}, {}, with_data=())
+    file.write_text("two")
+    noted = mounted_files.runs(own, ["api"], noted, {}, with_data=())
+    assert mounted_files.changes(own, own.own, noted, with_data=()) == {"a": [str(file)]}
+
+
+def test_a_log_of_the_host_is_not_watched(monkeypatch):
+    monkeypatch.setattr(Path, "is_file", lambda _: True)
+    one = container(mounts=["/var/log/auth.log", "/etc/app.conf"])
+    assert [m.source for m in mounted_files.watched(project([one], api={}), one)] == ["/etc/app.conf"]
 
 
 def test_a_file_that_a_service_writes_and_a_folder_outside_the_project_are_not_watched(tmp_path):

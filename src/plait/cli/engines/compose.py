@@ -147,7 +147,7 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
     """
     from plait.docker.compose import reading
     from plait.docker.compose.moving import Mover
-    from plait.docker.deploy import deploying
+    from plait.docker.deploy import deploying, services
     from plait.docker.deploy.watching import Watcher
 
     if verify_only:
@@ -158,6 +158,7 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
     folder, request = _request(session, **given, is_deployment=True)
     with deploying.locked(folder.path, remark):
         project, clients = reading.read_project(folder, session, request)
+        services.check_labels(project.config)
         mover = Mover(project, clients, remark, given["is_dry"])
         outcome = None if verify_only else _move(mover, request, renumber=given["renumber"])
         host = project.agent.host if project.agent else reading.agentless_host(project, clients)

@@ -339,13 +339,14 @@ class Compose:
                 )
         return config
 
-    def hashes(self) -> dict[str, str]:
+    def hashes(self, *services: str) -> dict[str, str]:
         """Return the digest of each active service's settings, which its containers have as a label.
 
+        With `services`, return those of these and their dependencies, also outside the active profiles.
         Most versions ignore `env_file` for `--hash`, unlike for `up`. So they get the resolved project.
         """
         command = (*self.program, "--file=-", "--profile=*", "config", "--hash=*")
-        printed = _run(command, self.folder, self.environment, stdin=self.run("config"))
+        printed = _run(command, self.folder, self.environment, stdin=self.run("config", *services))
         return dict(line.partition(" ")[::2] for line in printed.splitlines())
 
     def run_with(self, override: str, *arguments: str) -> None:

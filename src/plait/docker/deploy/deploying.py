@@ -23,7 +23,6 @@ from plait.docker.deploy.notes import Former, Notes
 from plait.docker.deploy.rollback import roll_back
 from plait.docker.deploy.rollout import Rollout
 from plait.docker.deploy.watching import Failure, Watcher
-from plait.frontends.engines.labels import ROLLING
 from plait.model.checks import Invalid
 from plait.net.docker.containers import Container
 
@@ -62,7 +61,6 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     config, notes = watcher.project.config, Notes.read(file)
     migrations, absent = services.migrations(config), {*plan.elsewhere}.difference(plan.on_demand)
     here = {*plan.chosen} if plan.is_partial else config.services.keys() - absent
-    services.labelled(config, ROLLING, False)  # A wrong value is refused before anything stops.
     get_images(watcher, {*plan.chosen, *here.intersection((*migrations, *config.jobs))})
     rollout = _begin(watcher, plan, notes, asks=verifies)
     changed = mounted_files.changes(watcher.project, rollout.before, notes.runs, with_data=rollout.with_data)
@@ -74,7 +72,7 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
                 watcher.say(f"the migration {name} does not run on this host")
             elif _migrate(rollout, name):
                 lasting = "mounted files and the migration"
-        _replace(rollout, changed)
+        _restart(rollout, changed, rolled=_replace(rollout, changed))
         if not any(isinstance(step, steps.Schedule) for step in plan.steps):
             for step in steps.schedule(watcher.project, plan.here, [rollout.step([*rollout.counts])]):
                 watcher.say(str(step))
@@ -89,7 +87,7 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     runs = mounted_files.runs(
         watcher.project, rollout.counts, notes.runs, behind, with_data=rollout.with_data
     )
-    Notes(notes.replicas, runs).write(file)
+    notes.ended(watcher.project, runs).write(file)
     if failure is not None:
         raise failure
 
@@ -98,19 +96,17 @@ def _begin(watcher: Watcher, plan: Plan, notes: Notes, *, asks: bool) -> Rollout
     """Note what works, and how many containers each service is to have."""
     config = watcher.project.config
     names = services.in_order(config, {*plan.chosen} - config.jobs)
-    well = watcher.note_what_works(names, asks=asks)
+    working = watcher.note_what_works(names, asks=asks)
     project = watcher.project
     with_data = {name for name in names if services.has_data(project, name)}
+    counts = {}
     for name in names:
-        own, in_files = project.containers_of([name]), config.services[name].replicas
-        if name not in notes.counts or notes.replicas.get(name) != in_files:
-            notes.counts[name] = services.replicas(in_files, notes.replicas.get(name), own)
-        notes.replicas[name] = in_files
+        own = project.containers_of([name])
+        counts[name] = notes.count(name, config.services[name].replicas, own)
         if name in notes.former:
             watcher.worked.add((name, ""))
-        elif name not in with_data and (kept := [container for container in well if container in own]):
+        elif name not in with_data and (kept := [container for container in working if container in own]):
             notes.former[name] = [watcher.clients.docker(partial(Former.of, c, project)) for c in kept]
-    counts = {name: notes.counts[name] for name in names}
     return Rollout(watcher, counts, project.containers_of(names), with_data, plan.is_partial)
 
 
@@ -118,45 +114,53 @@ def _migrate(rollout: Rollout, name: str) -> bool:
     """Return whether it has run. The services that it needs start first, unless they work already."""
     watcher, config = rollout.watcher, rollout.watcher.project.config
     needs = services.needs(config, [name]).difference(services.migrations(config))
-    if not watcher.worked and (absent := ", ".join(sorted(needs & watcher.absent))):
+    if not watcher.worked and (absent := ", ".join(sorted(needs & services.absent(watcher.cluster)))):
         watcher.clients.caller.warn(f"the migration {name} has not run, because no host runs {absent} yet")
         return False
     if down := [other for other in rollout.counts if other in needs and (other, "") not in watcher.worked]:
         watcher.say(f"start {', '.join(down)}")
         rollout.up(down, "--detach")
         watcher.verify(down, patience_s=PATIENCE_S, asks=False)
-    watcher.show(f"run {name}", "run", "--rm", "-T", "--no-deps", name)
+    watcher.run_step(f"run {name}", "run", "--rm", "-T", "--no-deps", name)
     return True
 
 
-def _replace(rollout: Rollout, changed: Mapping[str, Sequence[str]]) -> None:
-    """`changed`: by container id, the mounted files that have changed."""
+def _replace(rollout: Rollout, changed: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the services that got a rolling update. `changed`: the mounted files by container id."""
     watcher, rolled = rollout.watcher, []
-
-    def files_of(containers: Collection[Container]) -> str:
-        return ", ".join(
-            sorted({os.path.relpath(file) for c in containers for file in changed.get(c.id, ())})
-        )
-
     for name in filter(rollout.counts.get, rollout.counts):
         own, has_data = rollout.untouched([name]), name in rollout.with_data
         outdated = [container for container in own if services.is_outdated(watcher.project, container)]
         old = [container for container in own if container in outdated or container.id in changed]
         if old and not (obstacle := services.obstacle_to_rolling(watcher.project, name, has_data=has_data)):
-            watcher.say(f"rolling update of {name}{'' if outdated else f', for its changed {files_of(old)}'}")
+            why = "" if outdated else f", for its changed {_files_of(old, changed)}"
+            watcher.say(f"rolling update of {name}{why}")
             rollout.roll(name, old)
             rolled.append(name)
         elif outdated or (old and not has_data):
             watcher.say(f"stop and start {name}, which {obstacle}")
     if rollout.counts:
         rollout.start_all()
+    return rolled
+
+
+def _restart(rollout: Rollout, changed: Mapping[str, Sequence[str]], *, rolled: Collection[str]) -> None:
+    """Restart the containers that Compose has left with former files, and those that must follow them."""
+    watcher, untouched = rollout.watcher, rollout.untouched(rollout.counts)
+    due = {c.origin.service for c in untouched if c.id in changed}.difference(rollout.with_data)
+    following = services.restarted_with(watcher.project.config, due.union(rolled))
     for name in rollout.counts:
-        own, needs = rollout.untouched([name]), watcher.project.config.services[name].depends_on
-        if any(needs.get(other, {}).get("restart") for other in rolled):
+        own = [container for container in untouched if container.origin.service == name]
+        files = _files_of(own, changed)
+        if name in following:
             rollout.restart(own, "as its depends_on demands")
-        elif name not in rollout.with_data:
-            rollout.restart([c for c in own if c.id in changed], f"for its changed {files_of(own)}")
-        elif files := files_of(own):
+        elif name in due:
+            rollout.restart([c for c in own if c.id in changed], f"for its changed {files}")
+        elif files:
             problem = f"service {name!r} has data, so it is not restarted for its changed {files}"
             watcher.clients.caller.warn(f"{problem}: run 'docker compose restart {name}' if it needs that")
     rollout.reload_nginx()
+
+
+def _files_of(containers: Collection[Container], changed: Mapping[str, Sequence[str]]) -> str:
+    return ", ".join(sorted({os.path.relpath(file) for c in containers for file in changed.get(c.id, ())}))

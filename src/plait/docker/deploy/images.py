@@ -25,7 +25,7 @@ def get_images(watcher: Watcher, names: Collection[str]) -> None:
         if name not in project.images or one.pull_policy not in PULLS_ONCE
         if not (one.is_job or one.pull_policy == "never" or config.image_of(name) in own)
     ]:
-        watcher.show(f"pull {', '.join(pulled)}", "pull", *pulled)
+        watcher.run_step(f"pull {', '.join(pulled)}", "pull", *pulled)
     # With containerd's image store, a build deletes the former image unless that has another name.
     for name, image in {c.origin.service: c.image for c in project.own if c.has_process}.items():
         if config.image_of(name) in own:
@@ -41,7 +41,10 @@ def get_images(watcher: Watcher, names: Collection[str]) -> None:
         with NamedTemporaryFile("w", suffix=".yaml") as file:
             print(json.dumps({"services": stand_ins}), file=file, flush=True)
             targets = sorted({*built, *stand_ins} - config.jobs)
-            watcher.show(f"build {', '.join(sorted(built))}", f"--file={file.name}", "build", *targets)
+            watcher.run_step(f"build {', '.join(sorted(built))}", f"--file={file.name}", "build", *targets)
     watcher.project = reading.with_images(project, watcher.clients)
     if project.files.folder.read().override != project.files.before.override or not project.hashes:
         watcher.project = replace(watcher.project, hashes=watcher.compose.hashes())
+    if in_profiles := sorted(project.running.intersection(names) - watcher.project.hashes.keys()):
+        hashes = {**watcher.compose.hashes(*in_profiles), **watcher.project.hashes}
+        watcher.project = replace(watcher.project, hashes=hashes)

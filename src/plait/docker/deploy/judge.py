@@ -1,6 +1,7 @@
 """The one rule by which a deployment has worked. Pure.
 
-Rule 1: a container works if it is healthy and has run for `STEADY_S`, or is a job that has ended well.
+Rule 1: a container works if it is healthy and has run for `STEADY_S`, or is a job that has ended well. A
+container that ends sooner than its service has run before is no job.
 Rule 2: a container may crash or be unhealthy while others start. It fails only by a run that began after the
 patience had ended, because Docker waits up to a minute before a restart (moby, restartmanager.go).
 Rule 3: a container of a site must answer, and not with a 5xx. A 503 with `Retry-After` is maintenance.
@@ -8,7 +9,7 @@ Rule 4: what has not worked before, and needs a service that does not run on its
 """
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -20,9 +21,13 @@ STEADY_S = 5
 PATIENCE_S = 35
 """For a database's start, or for the next health check at Docker's default interval."""
 _FROM_A_PROXY = (0, 502, 503, 504)
+_HOST_NAME = re.compile(r"(?:(?<=//)|(?<![\w/.-]))[\w-]+")
+"""The `app` of `http://app` and `app.plait.internal`, but not that of a traceback's `/app/main.py`."""
 
 
 class Verdict(Enum):
+    """FALTERS: it does not work, but may still recover. UNKNOWN: it can't be judged, and fails nothing."""
+
     STARTS = auto()
     FALTERS = auto()
     FAILS = auto()
@@ -59,8 +64,10 @@ def is_balanced(labels: Mapping[str, str]) -> bool:
     return has_traefik or not labels.keys().isdisjoint((SERVICE, *OF_FEATURES))
 
 
-def of_container(container: Container, now: float, *, patient_until: float) -> Finding | None:
-    """Apply rules 1 and 2. Times are in seconds since 1970."""
+def of_container(
+    container: Container, now: float, *, patient_until: float, served_s: float = 0
+) -> Finding | None:
+    """Apply rules 1 and 2. Times are in seconds since 1970. `served_s`: how long its service had run."""
     state = container.state
     end = "has run out of memory" if state.oom_killed else f"has exited with status {state.exit_code}"
     if state.status == "restarting":
@@ -74,7 +81,8 @@ def of_container(container: Container, now: float, *, patient_until: float) -> F
         return Finding(container, Verdict.FAILS, "has not started")
     if not state.running:
         is_server = container.always_restarts or container.publishes or is_balanced(container.labels)
-        return Finding(container, Verdict.FAILS, end) if state.exit_code or is_server else None
+        is_early = served_s > 0 and state.finished_at_s - state.started_at_s < served_s
+        return Finding(container, Verdict.FAILS, end) if state.exit_code or is_server or is_early else None
     if state.health is not None and state.health.status == "unhealthy":
         return Finding(container, Verdict.FAILS if now > patient_until else Verdict.FALTERS, "is unhealthy")
     if not state.is_healthy or now < state.started_at_s + STEADY_S:
@@ -96,9 +104,16 @@ def of_answer(container: Container, answer: Answer, waited_s: float, *, patience
     return Finding(container, Verdict.FALTERS if waited_s < limit_s else Verdict.FAILS, text, answer.site)
 
 
+def has_failed(findings: Collection[Finding], has_worked: Callable[[Finding], bool]) -> bool:
+    """Whether the wait ends. Only a failure of what has worked causes a rollback, so others wait for that."""
+    failed = [finding for finding in findings if finding.verdict is Verdict.FAILS]
+    pending = [finding for finding in findings if finding.verdict in (Verdict.STARTS, Verdict.FALTERS)]
+    return bool(failed) and (any(map(has_worked, failed)) or not any(map(has_worked, pending)))
+
+
 def excused(finding: Finding, absent: Collection[str], *, needs: Collection[str], log: str) -> Finding:
     """Apply rule 4 to what has not worked before. `depends_on` is often incomplete, so a `log` counts."""
-    awaited = [n for n in absent if finding.site or n in needs or re.search(rf"\b{re.escape(n)}\b", log)]
+    awaited = [name for name in absent if name in needs or name in _HOST_NAME.findall(log)]
     if not awaited or finding.verdict is Verdict.UNKNOWN:
         return finding
     text = f"{finding.text}, while no other host runs {', '.join(sorted(awaited))}"

@@ -1,6 +1,6 @@
 """The mounted files that differ from those with which a container has started.
 
-Rule 1: files count, and the folders inside the project's. Others, such as /var/log, are no configuration.
+Rule 1: files count, and the folders inside the project's. Other folders and /var/log are no configuration.
 Rule 2: a mount that a container of the project writes does not count. But an edit in place looks the same, so
 each change of a single text file that is data is reported once.
 Rule 3: contents decide, because a checkout gives all files new dates. A deployment notes them. For a
@@ -10,6 +10,7 @@ container that has started without one, a file counts as changed if it was writt
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 from plait.docker.compose.facts import Project
@@ -25,11 +26,14 @@ def changes(
 ) -> dict[str, list[str]]:
     """Return the changed paths by container id. A folder that a checkout has replaced is empty inside."""
     changed: dict[str, list[str]] = {}
+    digest_of = cache(_digest)  # Replicas share their folders, which may be large.
     for container in (container for container in containers if container.has_process):
         for mount in watched(project, container):
             is_lost = os.path.isdir(mount.source) and _is_replaced(container, mount)
             is_lost &= container.origin.service not in with_data
-            if is_lost or _has_changed(container, mount, noted.get(container.id, Run())):
+            if is_lost or _has_changed(
+                container, mount, digest_of(mount.source), noted.get(container.id, Run())
+            ):
                 changed.setdefault(container.id, []).append(mount.source)
     return changed
 
@@ -44,16 +48,18 @@ def runs(
 ) -> dict[str, Run]:
     """Return the notes after a deployment. `behind`: the `changes` that have not taken effect."""
     after = {container.id: noted[container.id] for container in project.own if container.id in noted}
+    digest_of = cache(_digest)
     for container in project.containers_of(deployed):
-        before, digests = noted.get(container.id, Run()).digests, {}
+        before, digests = noted.get(container.id, Run()), {}
         for mount in watched(project, container):
-            digests[mount.source] = _digest(mount.source)
+            known = before.digests.get(mount.source)
             if mount.source not in behind.get(container.id, ()):
-                continue
-            if container.origin.service not in with_data:
-                digests[mount.source] = before.get(mount.source, "unknown")
-            elif mount.source in before and not mount.is_writable:  # A guess is reported only once.
-                digests[mount.source] = before[mount.source]
+                known = known if before.started_at == container.state.started_at else None
+            elif container.origin.service not in with_data:
+                known = known or "unknown"
+            elif mount.is_writable:  # A guess is reported only once.
+                known = None
+            digests[mount.source] = known or digest_of(mount.source)
         after[container.id] = Run(container.state.started_at, digests)
     return after
 
@@ -69,11 +75,10 @@ def watched(project: Project, container: Container) -> Iterator[Mount]:
     ]
     for mount in container.mounts or ():
         path = Path(mount.source)
-        is_own = (path.is_dir() or path.is_file()) and path.is_relative_to(
-            project.files.folder.files[0].parent
-        )
+        is_own = path.is_relative_to(project.files.folder.files[0].parent)
+        is_lasting = is_own or (is_data("bind", mount.source) and not path.is_relative_to("/var/log"))
         is_written = any(path.is_relative_to(other) or other.is_relative_to(path) for other in written)
-        if mount.type == "bind" and (is_own or (is_data("bind", mount.source) and path.is_file())):
+        if mount.type == "bind" and is_lasting and (path.is_file() or (is_own and path.is_dir())):
             is_data_here = any(
                 m.location == mount.source for m in project.data_mounts(container.origin.service)
             )
@@ -91,16 +96,18 @@ def _digest(path: str) -> str:
     return contents.digest if (contents := contents_at(path)) else ""
 
 
-def _has_changed(container: Container, mount: Mount, noted: Run) -> bool:
+def _has_changed(container: Container, mount: Mount, digest: str, noted: Run) -> bool:
     """Apply rule 3. The note may be from an earlier run of the container."""
-    if noted.digests.get(mount.source) == (digest := _digest(mount.source)):
+    if noted.digests.get(mount.source) == digest:
         return False
     if noted.started_at == container.state.started_at and mount.source in noted.digests:
         return True
     if _is_replaced(container, mount) and os.path.isfile(mount.source):
         return _digest(_inside(container, mount)) != digest
-    paths = (Path(mount.source), *Path(mount.source).rglob("*"))
-    return any(os.lstat(path).st_ctime > container.state.started_at_s for path in paths)
+    with suppress(OSError):  # A file may be deleted meanwhile.
+        paths = (Path(mount.source), *Path(mount.source).rglob("*"))
+        return any(os.lstat(path).st_ctime > container.state.started_at_s for path in paths)
+    return True
 
 
 def _is_replaced(container: Container, mount: Mount) -> bool:

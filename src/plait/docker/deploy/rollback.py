@@ -1,6 +1,7 @@
 """Restores the containers that a failed deployment has replaced, and prints the state of each service."""
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 from plait.docker.deploy import services
@@ -17,9 +18,9 @@ def roll_back(
 ) -> None:
     watcher, states = rollout.watcher, {}
     old = {container.id for container in rollout.before}
-    is_to_blame = services.is_to_blame(findings, watcher.worked, old)
+    is_to_blame = services.is_to_blame(findings, watcher.worked, rollout.before)
     for name in rollout.counts:
-        own, kept = watcher.look([name]), former.get(name, ())
+        own, kept = watcher.inspect([name]), former.get(name, ())
         has_replaced = services.has_replaced(own, [each.container for each in kept], old)
         if has_replaced:
             why = services.obstacle_to_rollback(
@@ -27,7 +28,8 @@ def roll_back(
             )
             states[name] = f"stays new, because {why}" if why else _restore(rollout, name, kept)
         elif stopped := [c.id for c in own if (name, "") in watcher.worked and _was_stopped(c, rollout)]:
-            watcher.docker.run("start", *stopped)
+            with suppress(Invalid):  # The last lines report it, and the deployment's error must not be lost.
+                watcher.docker.run("start", *stopped)
     rollout.reload_nginx()
     if restored := [name for name in states if name in former and is_to_blame]:
         try:
@@ -35,7 +37,7 @@ def roll_back(
         except Invalid as error:
             watcher.clients.caller.warn(f"the rollback has not helped: {error}")
     for name in rollout.counts:
-        runs = "runs" if any(c.has_process for c in watcher.look([name])) else "does not run"
+        runs = "runs" if any(c.has_process for c in watcher.inspect([name])) else "does not run"
         watcher.say(f"service {name} {states.get(name, 'is not replaced')}, and {runs}")
 
 
@@ -50,7 +52,7 @@ def _restore(rollout: Rollout, name: str, kept: Sequence[Former]) -> str:
     if not all(watcher.clients.docker(partial(DockerEngine.image, name=k.container.image)) for k in kept):
         return "stays new, because its former image is gone"
     watcher.say(f"roll {name} back")
-    present = {container.id: container for container in watcher.look([name])}
+    present = {container.id: container for container in watcher.inspect([name])}
     missing = [each for each in kept if not present.pop(each.container.id, None)]
     rolls = not services.obstacle_to_rolling(watcher.project, name, has_data=False)
     names = {each.container.name for each in missing}

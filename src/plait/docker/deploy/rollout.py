@@ -1,5 +1,6 @@
 """Starts, replaces and removes the containers of a deployment. Methods raise Invalid."""
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,6 +13,9 @@ from plait.docker.deploy.judge import PATIENCE_S, STEADY_S, Verdict
 from plait.docker.deploy.watching import Failure, Watcher
 from plait.model.checks import Invalid
 from plait.net.docker.containers import Container
+
+_AWAITED_IN_VAIN = re.compile("dependency failed to start|didn't complete successfully")
+"""After other errors, old containers may remain. Source: docker/compose 5.8, dependency_wait.go."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +34,13 @@ class Rollout:
     def untouched(self, names: Collection[str]) -> list[Container]:
         """Return the containers of some services that have run since before the deployment."""
         runs = {(container.id, container.state.started_at) for container in self.before}
-        return [c for c in self.watcher.look(names) if c.has_process and (c.id, c.state.started_at) in runs]
+        return [
+            c for c in self.watcher.inspect(names) if c.has_process and (c.id, c.state.started_at) in runs
+        ]
 
     def successors(self) -> list[Container]:
         """Return the new containers of the services that ran before. They may have other addresses."""
-        own = self.watcher.look(services_of(c for c in self.before if c.has_process))
+        own = self.watcher.inspect(services_of(c for c in self.before if c.has_process))
         return [c for c in own if c.has_process and c.id not in (old.id for old in self.before)]
 
     def step(self, names: Sequence[str], more: int = 0) -> steps.Start:
@@ -51,7 +57,7 @@ class Rollout:
         try:
             Executor(watcher.project, watcher.clients).up(self.step(names, more), *flags)
         except Invalid as error:
-            tried = (c for c in watcher.look(self.counts) if c.has_run or c.has_failed_start)
+            tried = (c for c in watcher.inspect(self.counts) if c.has_run or c.has_failed_start)
             failed = [f for f in watcher.findings(tried) if f.verdict in (Verdict.FALTERS, Verdict.FAILS)]
             raise watcher.failure(failed, str(error)) from None
 
@@ -61,8 +67,9 @@ class Rollout:
         try:
             self.up([*self.counts], "--detach")
         except Failure as failure:
-            own = watcher.look(self.counts)
-            if failure.findings or not any(f.verdict is Verdict.UNKNOWN for f in watcher.findings(own)):
+            own = watcher.inspect(self.counts)
+            is_excused = any(f.verdict is Verdict.UNKNOWN for f in watcher.findings(own))
+            if failure.findings or not (is_excused and _AWAITED_IN_VAIN.search(str(failure))):
                 raise
             watcher.clients.caller.warn(f"not judged: {failure}")
             for container in (container for container in own if not container.has_run):
@@ -73,7 +80,7 @@ class Rollout:
     def roll(self, name: str, old: Sequence[Container]) -> None:
         """Start a service's new containers beside the old ones, and remove those once the new ones work."""
         watcher, ids = self.watcher, {container.id for container in old}
-        self.remove([container for container in watcher.look([name]) if not container.has_process])
+        self.remove([container for container in watcher.inspect([name]) if not container.has_process])
         needs = services.needs(watcher.project.config, [name]) & self.counts.keys()
         if needs and not self.is_partial:
             self.up(sorted(needs), "--no-start")  # The next call starts and awaits their new containers.
@@ -82,7 +89,7 @@ class Rollout:
             has_answered = any(site for service, site in watcher.worked if service == name)
             watcher.verify([name], patience_s=0, asks=has_answered, but=ids)
         except Invalid:
-            self.remove([container for container in watcher.look([name]) if container.id not in ids])
+            self.remove([container for container in watcher.inspect([name]) if container.id not in ids])
             raise
         self.reload_nginx()
         self.remove(old)
@@ -91,7 +98,7 @@ class Rollout:
     def verify(self, names: Collection[str]) -> None:
         """Judge some services. A site that fails only since another service was replaced gets one restart."""
         watcher = self.watcher
-        with_data = [container.id for container in watcher.look(self.with_data) if container.has_process]
+        with_data = [container.id for container in watcher.inspect(self.with_data) if container.has_process]
         is_settled = watcher.worked and with_data == [c.id for c in self.untouched(self.with_data)]
         patience_s = STEADY_S if is_settled else PATIENCE_S
         if self.successors():

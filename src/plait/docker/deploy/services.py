@@ -1,14 +1,15 @@
 """Which services a deployment replaces in which way, and which it rolls back. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
-from graphlib import TopologicalSorter
+from graphlib import CycleError, TopologicalSorter
 
 from plait.docker.compose.client import Config, Service
-from plait.docker.compose.facts import Project
+from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.deploy.judge import Finding, is_balanced
 from plait.fields.table import TRUTHS
 from plait.frontends.engines.labels import MIGRATION, ROLLING
 from plait.model.checks import Invalid
+from plait.model.compose.applications import Mode
 from plait.model.engines.docker import COMPOSE_HASH
 from plait.net.docker.containers import Container
 
@@ -22,20 +23,56 @@ def labelled(config: Config, label: str, value: bool) -> list[str]:
     return [name for name, text in texts.items() if TRUTHS[text.lower()] is value]
 
 
+def check_labels(config: Config) -> None:
+    """Raise Invalid for a wrong value."""
+    for label in (MIGRATION, ROLLING):
+        labelled(config, label, True)
+
+
 def migrations(config: Config) -> list[str]:
     return in_order(config, labelled(config, MIGRATION, True))
 
 
 def needs(config: Config, names: Iterable[str]) -> set[str]:
     """Return all that some services depend on, also indirectly."""
-    direct = {other for name in names for other in config.services[name].depends_on} & config.services.keys()
-    return direct and direct | needs(config, direct)
+    needed: set[str] = set()
+    while (
+        names := config.services.keys() & {o for n in names for o in config.services[n].depends_on} - needed
+    ):
+        needed |= names
+    return needed
 
 
 def in_order(config: Config, names: Collection[str]) -> list[str]:
-    """Return services after those that they depend on."""
-    graph = {name: sorted(service.depends_on) for name, service in sorted(config.services.items())}
-    return [name for name in TopologicalSorter(graph).static_order() if name in names]
+    """Return services after those that they depend on. Raises Invalid."""
+    graph = {name: sorted(needs(config, [name]).intersection(names) - {name}) for name in sorted(names)}
+    try:
+        return list(TopologicalSorter(graph).static_order())
+    except CycleError as error:
+        cycle = ", ".join(sorted({*error.args[1]}))
+        raise Invalid(f"the services {cycle} depend on each other", "change their depends_on") from None
+
+
+def restarted_with(config: Config, names: Collection[str]) -> set[str]:
+    """Return the services whose `depends_on` has `restart`. Compose adds that for a shared namespace."""
+    direct = {
+        name
+        for name, service in config.services.items()
+        if any(service.depends_on.get(other, {}).get("restart") for other in names)
+    }
+    return direct if direct.issubset(names) else restarted_with(config, {*names, *direct})
+
+
+def absent(cluster: ClusterFacts) -> set[str]:
+    """Return the servers that belong only to other hosts, and run on none."""
+    servers = (s for s in cluster.stored.services if s.mode is Mode.SERVER and s.hosts)
+    return {s.name for s in servers if cluster.host not in s.hosts and not cluster.live_hosts(s.name)}
+
+
+def undeployed(cluster: ClusterFacts) -> set[str]:
+    """Return the `absent` servers whose hosts run nothing of the project."""
+    deployed = set[str]().union(*cluster.runs_on.values())
+    return absent(cluster) & {s.name for s in cluster.stored.services if deployed.isdisjoint(s.hosts)}
 
 
 def has_data(project: Project, name: str) -> bool:
@@ -98,11 +135,12 @@ def has_replaced(own: Sequence[Container], former: Sequence[Container], old_ids:
 
 
 def is_to_blame(
-    findings: Collection[Finding], worked: Collection[tuple[str, str]], old_ids: Collection[str]
+    findings: Collection[Finding], worked: Collection[tuple[str, str]], before: Iterable[Container]
 ) -> bool:
     """Whether a release has caused a failure, unlike that of a site or a container that was down before."""
+    no_jobs = {container.id for container in before if container.state.running or container.state.exit_code}
     return not findings or any(
-        (f.container.origin.service, f.site) in worked or not (f.site or f.container.id in old_ids)
+        (f.container.origin.service, f.site) in worked or not (f.site or f.container.id in no_jobs)
         for f in findings
     )
 

@@ -37,21 +37,25 @@ def sites_of(container: Container) -> Iterator[Site]:
     hosts = re.findall(r"http\.routers\..*\.rule=host\(`([\w.-]+)`\)$", text, re.MULTILINE)
     ports = re.findall(r"http\.services\..*\.server\.port=(\d+)$", text, re.MULTILINE)
     ports = ports or list(container.exposed_tcp_ports)
-    if len(ports) == 1 and "enable=false" not in text and ".scheme=" not in text:
+    if len(ports) == 1 and not re.search(r"enable=false|\.scheme=|\.service=.*@(?!docker)", text):
         yield from (Site(host, int(ports[0])) for host in sorted({*hosts}))
 
 
+def address_of(container: Container) -> str:
+    """Docker shows no address for `network_mode: host`."""
+    return next(filter(None, (end.address or end.address_v6 for end in container.joined)), "127.0.0.1")
+
+
 def answers(container: Container) -> Iterator[Answer]:
-    addresses = [end.address or end.address_v6 for end in container.joined]
     for site in sites_of(container):
         if site.protocol not in ("http", "https"):
             yield Answer(site.name, None, f"it speaks {site.protocol}")
             continue
-        try:
-            namespace = daemon().path_of(container.network_settings.sandbox_key)
-            yield namespaces.inside(namespace, partial(_get, site, addresses[0]))
-        except (OSError, IndexError):
-            yield Answer(site.name, None, "its network can't be entered")
+        answer = Answer(site.name, None, "its network can't be entered")
+        if key := container.network_settings.sandbox_key:
+            with suppress(OSError):
+                answer = namespaces.inside(daemon().path_of(key), partial(_get, site, address_of(container)))
+        yield answer
 
 
 def _get(site: Site, address: str) -> Answer:

@@ -12,7 +12,6 @@ from plait.docker.compose.reading import Clients
 from plait.docker.deploy import judge, services, sites
 from plait.docker.deploy.judge import Finding, Verdict
 from plait.model.checks import Invalid
-from plait.model.compose.applications import Mode
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
 
@@ -28,19 +27,16 @@ class Failure(Invalid):
 
 @dataclass(slots=True)
 class Watcher:
-    """`project` follows Docker by `look`. `worked`: each service that did before, also with each site."""
+    """`project` follows Docker by `inspect`. `worked`: each service that did before, also with each site.
+
+    `served_s`: for how long those services had run.
+    """
 
     project: Project
     clients: Clients
     cluster: ClusterFacts
     worked: set[tuple[str, str]] = field(default_factory=set)
-
-    @property
-    def absent(self) -> set[str]:
-        """The servers that belong only to other hosts, and run on none."""
-        servers = (s for s in self.cluster.stored.services if s.mode is Mode.SERVER and s.hosts)
-        elsewhere = (service.name for service in servers if self.cluster.host not in service.hosts)
-        return {name for name in elsewhere if not self.cluster.live_hosts(name)}
+    served_s: dict[str, float] = field(default_factory=dict)
 
     @property
     def compose(self) -> Compose:
@@ -51,21 +47,23 @@ class Watcher:
         """Docker's own command, which reaches the same daemon."""
         return replace(self.clients.compose, command=("docker",), warn=None)
 
-    def look(self, names: Collection[str]) -> list[Container]:
+    def inspect(self, names: Collection[str]) -> list[Container]:
         """Return the containers that some services have now."""
         self.project = replace(self.project, containers=self.clients.docker(DockerEngine.inspect))
         return self.project.containers_of(names)
 
     def note_what_works(self, names: Collection[str], *, asks: bool) -> list[Container]:
         """Return the containers that run well."""
-        now, well = time.time(), []
-        for container in filter(_is_up, self.look(names)):
+        now, working = time.time(), []
+        for container in filter(_is_up, self.inspect(names)):
             is_steady = not judge.of_container(container, now, patient_until=now)
             if is_steady or not container.restart_count:
-                well.append(container)
+                working.append(container)
+                name, ran_s = container.origin.service, now - container.state.started_at_s
+                self.served_s[name] = min(ran_s, self.served_s.get(name, ran_s))
                 good = [answer.site for answer in sites.answers(container) if answer.is_good] if asks else []
-                self.worked.update((container.origin.service, site) for site in ("", *good))
-        return well
+                self.worked.update((name, site) for site in ("", *good))
+        return working
 
     def has_worked(self, finding: Finding) -> bool:
         return (finding.container.origin.service, finding.site) in self.worked
@@ -78,16 +76,20 @@ class Watcher:
         patience_s: float = 0,
         asks: bool = False,
     ) -> Iterator[Finding]:
-        now = time.time()
+        now, absent = time.time(), services.absent(self.cluster)
+        patient_until = now - waited_s + patience_s
         for container in containers:
-            found = [judge.of_container(container, now, patient_until=now - waited_s + patience_s)]
+            served_s = self.served_s.get(container.origin.service, 0)
+            found = [judge.of_container(container, now, patient_until=patient_until, served_s=served_s)]
             answers = sites.answers(container) if asks and _is_up(container) else ()
             found += (judge.of_answer(container, one, waited_s, patience_s=patience_s) for one in answers)
             for finding in filter(None, found):
-                if self.absent and not self.has_worked(finding):
+                if absent and not self.has_worked(finding):
                     needs = services.needs(self.project.config, [container.origin.service])
+                    if finding.site:  # Its log may not name its backend.
+                        needs |= services.undeployed(self.cluster)
                     log = "" if finding.verdict is Verdict.STARTS else self._last_lines(container)
-                    finding = judge.excused(finding, self.absent, needs=needs, log=log)
+                    finding = judge.excused(finding, absent, needs=needs, log=log)
                 yield finding
 
     def verify(
@@ -96,13 +98,13 @@ class Watcher:
         """Wait until the containers of some services work, `but` for those with these ids. Raises Failure."""
         began, waiting = time.monotonic(), False
         while True:
-            containers = [container for container in self.look(names) if container.id not in but]
+            containers = [container for container in self.inspect(names) if container.id not in but]
             if patience_s and any(_is_first_start(container) for container in containers):
                 began = time.monotonic()  # The others may need it.
             found = list(
                 self.findings(containers, time.monotonic() - began, patience_s=patience_s, asks=asks)
             )
-            if any(finding.verdict is Verdict.FAILS for finding in found):
+            if judge.has_failed(found, self.has_worked):
                 raise self.failure([f for f in found if f.verdict in (Verdict.FALTERS, Verdict.FAILS)])
             if not (open := [f.container.name for f in found if f.verdict is not Verdict.UNKNOWN]):
                 break
@@ -127,7 +129,7 @@ class Watcher:
     def say(self, line: str) -> None:
         self.clients.caller.remark(line.expandtabs())
 
-    def show(self, step: str, *arguments: str) -> None:
+    def run_step(self, step: str, *arguments: str) -> None:
         """Print a step, and the output of its command of Compose."""
         self.say(step)
         # An attestation has the time of its build, which would make each image a new one.
