@@ -197,7 +197,9 @@ async def test_a_worker_that_finishes_its_work_is_no_crash_loop(
 ) -> None:
     monkeypatch.setattr("time.time", lambda: 5 * every_s)
     host = Host()
-    assert [host.sees(container, "die", code=exit_code) for container in crashes(5, every_s)][-1] == expected
+    for number, container in enumerate(crashes(5, every_s)):
+        found = host.sees(container, "die", code=exit_code, at=number * every_s + 1)
+    assert found == expected
 
 
 def test_a_one_off_is_reported_while_it_runs_and_is_a_backend_of_last_resort() -> None:
@@ -223,7 +225,7 @@ def test_a_restart_of_docker_counts_although_the_agent_has_missed_it(run, expect
 
 def test_dockers_pauses_between_restarts_do_not_count_as_work() -> None:
     host, paused = Host(), [inspected("restarting", restarts=n, started=60 * n) for n in range(3, 8)]
-    assert [host.sees(container, "die", code=0) for container in paused] == [LOOP] * len(paused)
+    assert [host.sees(container, "die", code=0, at=999) for container in paused] == [LOOP] * len(paused)
 
 
 @pytest.mark.parametrize(
@@ -337,6 +339,24 @@ def test_an_end_without_its_events_is_taken_from_an_inspection_before_the_restar
     ends.of(inspected("restarting", ExitCode=137, OOMKilled=True))
     assert str(ends.of(inspected())) == "out of memory"
     assert str(ends.of(inspected("exited", ExitCode=128, Error="no such file"))) == "out of memory"
+
+
+def test_a_kill_after_a_childs_lack_of_memory_stays_a_kill_after_the_agents_restart() -> None:
+    (host := Host()).sees(inspected())
+    for action in ("oom", "kill", "die"):
+        host.health.note_event("c", event(action, 100, exitCode="137", signal="9"))
+    for _ in range(2):
+        assert host.sees(inspected("exited", started=99, ExitCode=137, OOMKilled=True)) == FAILED
+        assert f"(exit code 137, SIGKILL{LOST}, at " in host.faults.reported[0].text
+        host.start_agent()
+
+
+def test_an_end_at_dockers_shutdown_outlasts_the_reboot() -> None:
+    (host := Host()).sees(inspected())
+    host.health.note_event("c", event("die", 100, exitCode="0"))
+    host.health.note_silence()
+    host.start_agent()
+    assert str(host.health.ends.of(inspected(started=100))) == "exit code 0"
 
 
 async def test_a_crash_loop_quotes_a_newer_end_only_twice_a_minute(monkeypatch) -> None:

@@ -56,12 +56,11 @@ class Events(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Observed(NamedTuple):
-    """A container's last inspection, its restarts in a row, and its last whole run's duration and result."""
+    """A container's last inspection, its restarts in a row, and its last whole run's duration."""
 
     container: Container
     streak: int
     ran_s: float = 0
-    has_succeeded: bool = False
     events: Events | None = None
     """None for a container of rule 4."""
     signalled_at: float = 0
@@ -113,13 +112,14 @@ class Observed(NamedTuple):
 
 def observed(before: Observed | None, container: Container, end: End | None = None) -> Observed:
     """Return the state after an inspection, and its last `end`."""
+    counted = _counted(before, container, end)
     if before and before.end and before.end.exit_code is not None and before.streak >= RESTARTS:
         is_held = end and container.state.running and 0 < end.at - before.end.at < QUOTE_S
         end = before.end if is_held else end
-    return _counted(before, container)._replace(end=end)
+    return counted._replace(end=end)
 
 
-def _counted(before: Observed | None, container: Container) -> Observed:
+def _counted(before: Observed | None, container: Container, end: End | None) -> Observed:
     """Docker counts restarts by the policy until a user's start."""
     if before is None or container.restart_count < before.container.restart_count:
         # The times of earlier restarts are unknown. They count, so that a loop outlasts the agent's restart.
@@ -131,7 +131,7 @@ def _counted(before: Observed | None, container: Container) -> Observed:
     earlier = before.streak if ran_s < STREAK_S else 0
     if restarts > 1 or before.container.state.status == "restarting":
         ran_s = 0  # Inspections have missed a run, so that time includes Docker's pauses.
-    if before.has_succeeded and ran_s >= WORK_S:
+    if end and end.exit_code == 0 and ran_s >= WORK_S:
         return Observed(container, 0)
     return Observed(container, earlier + restarts, ran_s)
 

@@ -92,6 +92,7 @@ class ApplicationHealth:
         for id, events in self._events.items():
             if events.runs:
                 self._events.put(id, replace(events, is_interrupted=True))
+                self.ends.save(id)
         self._awaited = None
         self._report_services()
 
@@ -109,11 +110,7 @@ class ApplicationHealth:
                 self._events[id] = replace(events, stopped_at=at)
             case "die":
                 self._events[id] = replace(events, died_at=at)
-                has_succeeded = event.actor.attributes.get("exitCode") == "0"
-                if seen := self._seen.get(self._names.get(id, "")):
-                    # After its restart, an inspection always has exit code 0.
-                    seen[id] = seen[id]._replace(has_succeeded=has_succeeded)
-                if has_succeeded and is_job_run(event.actor.attributes):
+                if event.actor.attributes.get("exitCode") == "0" and is_job_run(event.actor.attributes):
                     self._dismiss_runs(ComposeOrigin.of_any(event.actor.attributes), at)
 
     def _dismiss_runs(self, job: ComposeOrigin, at: float) -> None:

@@ -5,7 +5,7 @@ Rule 2: the event `oom` and the field `OOMKilled` may concern any process of the
 daemon/monitor.go). The container itself has run out of memory only if SIGKILL has ended it within
 `_OOM_BEFORE_S`, and Docker has not sent that signal.
 Rule 3: containerd watches memory and exits separately, so `oom` may also follow `die`.
-Rule 4: an end is on the host's disk once its container runs again.
+Rule 4: an end is on the host's disk only if no inspection shows it, or if `OOMKilled` may mislead.
 """
 
 from collections.abc import Collection
@@ -54,9 +54,12 @@ class LastEnds:
         end = self._ends.get(container.id)
         if (shown := _shown_end(container)) and (end is None or end.at < shown.at):
             end = self._ends[container.id] = shown
-        if end and container.has_process:
-            self._ends.put(container.id, end)
+        if container.has_process or container.state.oom_killed:
+            self.save(container.id)
         return end
+
+    def save(self, id: str) -> None:
+        self._ends.put(id, self._ends.get(id))
 
     def forget(self, id: str) -> None:
         self._ends.put(id, None)
