@@ -281,6 +281,25 @@ async def test_the_maintenance_of_the_manager_covers_the_store_but_no_failure(cl
 
 
 @scenario()
+async def test_a_crash_loop_is_sent_once_although_its_last_end_changes(cluster: Cluster) -> None:
+    async def crash(reason: str) -> None:
+        loop = fault_kinds.SERVICE_RESTARTS(service="db", host="h2", container="c", reason=reason, options="")
+        cluster.faults["h2"].replace("shop", [loop.of("application", "shop", "default", seen_by="h2")])
+        await cluster.put(keys.health("h2"), cluster.faults["h2"].health())
+
+    await crash("exit code 1")
+    assert await cluster.within() == [{"+application-service-restarts shop:db@h2"}]
+    assert "(exit code 1)" in cluster.last
+    assert "set remote_logs = true" in cluster.last
+    await crash("exit code 2")
+    assert await cluster.within(200) == []
+    await cluster.announce("host:h1", 3600)
+    cluster.store.lose()
+    await cluster.stop("h1")
+    assert await cluster.within(200) == [], "h2 sends only new failures while the store is in maintenance"
+
+
+@scenario()
 async def test_the_maintenance_of_a_member_does_not_cover_the_store(cluster: Cluster) -> None:
     await cluster.announce("host:h2", 3600)
     await cluster.stop("h1")
