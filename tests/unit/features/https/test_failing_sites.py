@@ -23,9 +23,13 @@ NAME, TARGET = "shop.example.com", Target("240.0.0.1", 1)
 
 
 class Visits:
-    """A proxy that reads its counters every 10 s. `history`: whether the site failed after each reading."""
+    """A proxy that reads its counters every 10 s. `history`: whether the site failed after each reading.
 
-    def __init__(self, *failing: str) -> None:
+    `check`: whether the site's own path answers well; None: no check runs.
+    """
+
+    def __init__(self, *failing: str, check: bool | None = None) -> None:
+        self.check = check
         self.answers, self.total, self.now = SiteAnswers(failing), Answers(7, 7), 0.0
         self.history: list[bool] = []
         self.add(10)
@@ -35,6 +39,8 @@ class Visits:
             self.total, self.now = Answers(self.total[0] + errors, self.total[1] + others), self.now + 10
             self.answers.count({NAME: Route(TARGET)}, {TARGET: self.total}, self.now)
             self.history.append(self.answers.failing == (NAME,))
+            if self.check is not None and self.answers.needs_check(NAME):
+                self.answers.checked(NAME, is_good=self.check)
         return self
 
     @property
@@ -45,8 +51,8 @@ class Visits:
 ERROR, GOOD = (10, 1), (10, 0, 1)
 
 
-def after(*steps: tuple[int, ...]) -> Visits:
-    visits = Visits()
+def after(*steps: tuple[int, ...], check: bool = False) -> Visits:
+    visits = Visits(check=check)
     for step in steps:
         visits.add(*step)
     return visits
@@ -74,22 +80,37 @@ def test_errors_for_a_minute_are_a_failure(steps) -> None:
     assert after(*steps).phases == [False, True]
 
 
+@pytest.mark.parametrize(
+    "steps",
+    [
+        pytest.param([ERROR, (30,)] * 10, id="a crawler retries a broken page"),
+        pytest.param([ERROR, (600,)] * 100, id="a feed reader polls a broken page"),
+        pytest.param([(10, 99), (1200,)] * 3, id="deployments between two checks"),
+    ],
+)
+def test_these_errors_are_no_failure_while_the_check_passes(steps) -> None:
+    assert after(*steps, check=True).phases == [False]
+
+
+def test_many_errors_behind_a_static_page_are_a_failure() -> None:
+    assert after((70, 3), check=True).phases == [False, True]
+
+
 def test_a_failure_outlasts_a_quiet_night_and_stray_answers_and_ends_by_visitors() -> None:
-    visits = after((70, 1), (40000,), *[GOOD, GOOD, (600,), ERROR, ERROR] * 5)
+    visits = after((70, 3), (40000,), *[GOOD, GOOD, (600,), ERROR, ERROR] * 5, check=True)
     assert visits.phases == [False, True]
     assert visits.add(30, 0, 1).phases == [False, True, False]
 
 
 def test_static_files_end_a_failure_only_late_while_the_check_fails() -> None:
     visits = after((70, 1))
-    visits.answers.checked(NAME, is_good=False)
     assert visits.add(100, 0, 1).history[-1]
     assert not visits.add(100, 0, 1).history[-1]
 
 
 def test_a_check_ends_a_failure_only_if_it_has_failed_too() -> None:
-    answers = (visits := after((70, 1))).answers
-    answers.checked(NAME, is_good=True)
+    answers = (visits := after((70, 3), check=True)).answers
+    visits.check = None
     assert (answers.failing, answers.needs_check(NAME)) == ((NAME,), False)
     assert visits.add(*ERROR).answers.needs_check(NAME)
     answers.checked(NAME, is_good=False)
@@ -99,10 +120,7 @@ def test_a_check_ends_a_failure_only_if_it_has_failed_too() -> None:
 
 
 def test_failing_checks_start_no_failure() -> None:
-    visits = after(ERROR)
-    for _ in range(20):
-        visits.add(10).answers.checked(NAME, is_good=False)
-    assert visits.phases == [False]
+    assert after(ERROR, (200,)).phases == [False]
 
 
 def test_a_failure_outlasts_the_agent_but_not_its_site() -> None:

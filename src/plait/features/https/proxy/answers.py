@@ -1,6 +1,7 @@
 """The sites whose visitors get errors, by the counts of their backends' answers. Pure; `now` is monotonic.
 
-Rule 1: a site fails once it has given `MIN_ERRORS` over `LASTS_S`, and nearly nothing else since the first.
+Rule 1: a site fails once it has given errors over `LASTS_S`, and nearly nothing else since the first. It takes
+many errors while the check passes, because a few may be those of one broken page.
 Rule 2: a failure does not end by a lack of visitors, or by a stray good answer such as robots.txt.
 Rule 3: a check never starts a failure. It ends one only if it has failed, too, because "/" may be static.
 Rule 4: the shares change at most once in `LASTS_S`, or with a failure, which bounds the writes to the store.
@@ -14,9 +15,10 @@ from typing import NamedTuple
 
 from plait.features.https.proxy.caddy_config import Route, Target
 
-MIN_ERRORS, LASTS_S = 3, 60.0
-SHARE_WINDOW_S = 300.0
-FORGOTTEN_S = 3600.0
+LASTS_S, SHARE_WINDOW_S = 60.0, 300.0
+MIN_ERRORS, ERRORS_AGAINST_CHECK = 3, 20
+"""The errors that start a failure while the check fails; and those while it passes."""
+FORGOTTEN_S, FORGOTTEN_AGAINST_CHECK_S = 3600.0, 300.0
 """Errors that are no failure yet don't add up over a longer pause."""
 GOOD_TO_END, GOOD_AGAINST_CHECK = 3, 20
 """The good answers beyond the errors that end a failure; and those while the check fails."""
@@ -39,10 +41,11 @@ class _Streak:
     errors: int = 0
     good: int = 0
     check_fails: bool | None = None
+    is_failure: bool = False
 
-    @property
-    def is_failure(self) -> bool:
-        return self.errors >= MIN_ERRORS and self.last - self.first >= LASTS_S
+    def lasts(self, now: float) -> bool:
+        pause_s = FORGOTTEN_S if self.check_fails else FORGOTTEN_AGAINST_CHECK_S
+        return self.is_failure or now - self.last < pause_s
 
 
 class SiteAnswers:
@@ -53,7 +56,7 @@ class SiteAnswers:
 
     def __init__(self, failing: Iterable[str] = ()) -> None:
         self.percents: dict[str, int] = {}
-        self._streaks = {name: _Streak(-inf, 0.0, MIN_ERRORS, check_fails=True) for name in failing}
+        self._streaks = {name: _Streak(0.0, 0.0, check_fails=True, is_failure=True) for name in failing}
         self._totals: Mapping[Target, Answers] | None = None
         self._recent = deque[tuple[float, str, Answers]]()
         self._shared: tuple[float, object] = -inf, None
@@ -76,9 +79,7 @@ class SiteAnswers:
         """Take the kernel's counters, which may have begun anew. The first ones are only the baseline."""
         before, self._totals = totals if self._totals is None else self._totals, totals
         self._streaks = {
-            name: streak
-            for name, streak in self._streaks.items()
-            if name in sites and (streak.is_failure or now - streak.last < FORGOTTEN_S)
+            name: streak for name, streak in self._streaks.items() if name in sites and streak.lasts(now)
         }
         for name, route in sites.items():
             targets = (target for target in (route.target, *route.backends) if target in totals)
@@ -102,6 +103,8 @@ class SiteAnswers:
         else:
             has_ended = new.errors < _ERRORS_PER_OTHER * new.others
             streak.errors, streak.last = streak.errors + new.errors, now
+            needed = MIN_ERRORS if streak.check_fails else ERRORS_AGAINST_CHECK
+            streak.is_failure = streak.errors >= needed and now - streak.first >= LASTS_S
         if has_ended:
             del self._streaks[name]
 

@@ -319,7 +319,7 @@ class Proxy:
         }
         if monotonic() - self._counted_at >= COUNT_S or sites.keys() - self._checks.answers.percents.keys():
             read = partial(namespaces.inside, self._namespace, namespace.answers)
-            self._checks.answers.count(sites, await to_its_end(read) if sites else {}, monotonic())
+            self._checks.answers.count(sites, await to_its_end(read), monotonic())
             self._counted_at = monotonic()
 
     def _refused(self) -> dict[str, Fault]:
