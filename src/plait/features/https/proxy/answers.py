@@ -1,7 +1,7 @@
 """The sites whose visitors get errors, by the counts of their backends' answers. Pure; `now` is monotonic.
 
-Rule 1: a site fails once it has given errors over `LASTS_S`, and nearly nothing else since the first. It takes
-many errors while the check passes, because a few may be those of one broken page.
+Rule 1: a site fails once it has given errors over `LASTS_S`, and nearly nothing else since the first.
+It takes many errors while the check passes, because a few may be those of one broken page.
 Rule 2: a failure does not end by a lack of visitors, or by a stray good answer such as robots.txt.
 Rule 3: a check never starts a failure. It ends one only if it has failed, too, because "/" may be static.
 Rule 4: the shares change at most once in `LASTS_S`, or with a failure, which bounds the writes to the store.
