@@ -27,7 +27,7 @@ from plait.model.health import causes, fault_kinds
 IDLE_S = 600.0
 _COMPOSE_PROJECT = "Compose project"
 """The kind of an unwatched one, which is no application."""
-_WITHOUT_NETWORK = frozenset(("host", "none"))
+WITHOUT_NETWORK = frozenset(("host", "none"))
 
 
 class IdleServices:
@@ -115,7 +115,7 @@ def _of_unwatched(
     for host, records in by_host.items():
         # A container has no network for a moment while an adoption is undone.
         networks = {network for record in records for network in record.networks}
-        needs_move = bool(networks) and networks <= _WITHOUT_NETWORK
+        needs_move = bool(networks) and networks <= WITHOUT_NETWORK
         fault = fault_kinds.APPLICATION_UNWATCHED(
             services=", ".join(sorted({repr(record.service) for record in records})),
             host=host,

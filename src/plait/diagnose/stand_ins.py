@@ -1,22 +1,25 @@
 """Ports that stand in for a Compose service without a container, so that its rules can be judged.
 
 A stand-in has the networks and labels that its application's record has, the groups that name the service,
-and an address that no port has. Without such a record it is in all networks of its project's containers.
+and an address that no port has. Without such a record it is in the adopted networks of its stopped
+containers, or else in all networks of its project's containers.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from plait.diagnose.idle_services import WITHOUT_NETWORK
 from plait.intent import Intent
 from plait.intent.cluster.containers import read_containers
-from plait.intent.errors import Ambiguous, some
+from plait.intent.errors import Ambiguous, NotFound, some
 from plait.intent.lookup import names
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.policy.workloads import groups_by_workload
 from plait.model import checks
-from plait.model.engines.container_records import RUNNING
+from plait.model.engines.container_records import RUNNING, ContainerRecord
 from plait.model.engines.containers import CONTAINER
+from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.security.policy import Group
 from plait.store import keys
@@ -52,6 +55,14 @@ def absent_name(port: Port) -> str:
     return (port.namespace or "").removeprefix(_STAND_IN)
 
 
+def _workload(record: ContainerRecord) -> str:
+    return f"{record.application}/{record.service}"
+
+
+def _runs_without_network(record: ContainerRecord) -> bool:
+    return record.state == RUNNING and not record.project and set(record.networks) <= WITHOUT_NETWORK
+
+
 class StandInLookup(PortLookup):
     """Also resolves a service by its own name, a stopped container of Compose, and a service without one.
 
@@ -68,30 +79,37 @@ class StandInLookup(PortLookup):
         running = await super().of_containers(ref)
         if running or not checks.is_workload(name):
             return running
-        known = await read_containers(self._store, project=self._project)
-        stopped = (record for record in known.records if record.application and record.state != RUNNING)
-        containers = {record.name: f"{record.application}/{record.service}" for record in stopped}
-        if name in containers:
-            ports = await self._stand_ins(containers[name], is_known=True)
+        records = [record for record in (await read_containers(self._store)).records if record.application]
+        stopped = [one for one in records if one.project == self._project and one.state != RUNNING]
+        if own := [record for record in stopped if record.name == name]:
+            ports = await self._stand_ins(_workload(own[0]), own)
             return [replace(port, namespace=_STAND_IN + name) for port in ports]
         if "/" in name:
-            return await self._stand_ins(name, is_known=name in containers.values())
-        workloads = {*containers.values(), *(port.workload or "" for port in await self.all())}
+            ports = await self._stand_ins(name, [record for record in stopped if _workload(record) == name])
+            if ports and any(
+                _workload(record) == name and _runs_without_network(record) for record in records
+            ):
+                raise NotFound(f"{name} runs in no network of its own", "see its network_mode in Compose")
+            return ports
+        workloads = {*map(_workload, stopped), *(port.workload or "" for port in await self.all())}
+        for application in await self._intent.applications.list():
+            workloads.update(f"{application.name}/{service.name}" for service in application.services)
         named = sorted(workload for workload in workloads if workload.partition("/")[2] == name)
         if named[1:]:
             raise Ambiguous(f"{name!r} means {some('service', named)}", "name one of them")
         return await self.of_containers(named[0]) if named else []
 
-    async def _stand_ins(self, workload: str, *, is_known: bool) -> list[Port]:
+    async def _stand_ins(self, workload: str, stopped: Sequence[ContainerRecord]) -> list[Port]:
         store, project = self._store, self._project
         name, _, service_name = workload.partition("/")
         application = await self._intent.applications.named(name)
         service = application.service_named(service_name) if application else None
         groups = [*(await groups_by_workload(store, project)).get(workload, ())]
-        if service is None and not groups and not is_known:
+        if service is None and not groups and not stopped:
             return []
         siblings = [port for port in await self.all() if port.application == name]
         networks, hosts = {port.network for port in siblings}, [port.host for port in siblings]
+        networks = await self._adopted_networks(stopped) or networks
         if service is not None:
             groups += (
                 group.id for group in (await names.find_all(store, Group, project, service.groups)).values()
@@ -107,6 +125,14 @@ class StandInLookup(PortLookup):
             )
             for network in sorted(networks)
         ]
+
+    async def _adopted_networks(self, records: Sequence[ContainerRecord]) -> set[str]:
+        """Return the ids of the containers' networks; none unless all of them are adopted."""
+        dockers = await read_below(self._store, DockerNetwork, keys.DOCKER) if records else []
+        own = (docker for docker in dockers if docker.project == self._project)
+        ids = {(docker.host, docker.bridge.name): docker.network for docker in own if docker.bridge}
+        joined = {(record.host, name) for record in records for name in record.networks}
+        return {ids[key] for key in joined} if joined <= ids.keys() else set()
 
     async def _free_addresses(self, network: str) -> tuple[FixedAddress, ...]:
         """Return the last free address of each IP version."""

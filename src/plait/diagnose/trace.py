@@ -281,7 +281,8 @@ class _FromInside(Tracing):
         last = self._last
         if self._is_denied and self._service is not None:
             asked = f"{self._source.name} {self._service.name} --port {self._probe.number}"
-            return f"'plait why {asked}' shows the rules that each backend has"
+            project = project_option(self._source.project)
+            return f"'plait why {asked}{project}' shows the rules that each backend has"
         attempt = first_packet(source_ip, self._address, self._probe.protocol, self._probe.number)
         if self._is_denied:
             judgements = self._check.request(self._source, attempt).judgements
