@@ -21,7 +21,7 @@ class ActionModule(ActionBase):
                 str(name) for name in (project[key] if isinstance(project[key], list) else [project[key]])
             ]
         try:
-            if self._task.args["step"] in ("deploy", "finish"):
+            if self._task.args["step"] in ("copy", "deploy", "finish"):
                 left_out = self._task.args["checked"]["left_out"]
                 with self._decrypted(laptop.project_files(project, left_out)) as files:
                     return self._send(files, project, task_vars)
