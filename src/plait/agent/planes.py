@@ -1,8 +1,6 @@
 """The reach planes of one host, opened as its options demand."""
 
-import socket
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from msgspec import to_builtins
@@ -10,7 +8,7 @@ from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.health.hosts import FollowedHosts
-from plait.agent.part import Part, Task
+from plait.agent.part import Part
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.health import fault_kinds
@@ -20,9 +18,6 @@ from plait.model.routing.topology import span
 from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import RemotePrefix
 from plait.net.processes import programs
-from plait.net.processes.process_id import ProcessId
-from plait.net.processes.watchdog import Helper, Watchdog
-from plait.net.transport import sockets
 from plait.reach.api import ReachUnavailable, is_foreign
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
@@ -57,8 +52,6 @@ class ReachPlanes(Part):
             from plait.agent.evpn_segments import segments_of
 
             segments = segments_of(engine)
-            gobgp = _gobgp_at(config.gobgp)
-            self.subparts = (Task(Watchdog(lambda: [gobgp], partial(engine.faults.set, "evpn hangs")).run),)
         options = PlaneOptions(
             driver.store,
             config.host,
@@ -131,23 +124,6 @@ class ReachPlanes(Part):
         ]
         learned = [remote for remote in self._view.all(RemotePrefix) if span(remote.prefix).covers(wanted)]
         return {"endpoints": endpoints, "prefixes": to_builtins(learned)}
-
-
-def _gobgp_at(api: str) -> Helper:
-    """Return the operator's GoBGP. Debian's unit has neither a watchdog nor `Restart=`."""
-    from plait.reach.evpn.gobgp import wait_for_answer
-
-    def find() -> ProcessId | None:
-        host, _, port = api.rpartition(":")
-        if not port.isdecimal():
-            return None
-        address = str(socket.getaddrinfo(host.strip("[]"), port)[0][4][0])
-        sockets.bound("tcp", address, 0).close()  # It raises OSError for another machine's address.
-        users = sockets.users("tcp", int(port))
-        pids = [pid for pid, name in users.items() if name == "gobgpd"]
-        return ProcessId.of(pids[0]) if len(pids) == 1 else None
-
-    return Helper("GoBGP", partial(wait_for_answer, api), find, unit="gobgpd.service")
 
 
 def host_is_shutting_down() -> bool:

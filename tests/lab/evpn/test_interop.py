@@ -6,7 +6,6 @@ from functools import partial
 import pytest
 from tests.lab.evpn.fabric import Fabric, assert_talk
 from tests.lab.observe.conftest import plait
-from tests.support.hangs import asleep, assert_replaced, stopped
 
 from plait.agent.api.calls import CallFailed
 from plait.flows.pipeline import Table
@@ -244,16 +243,3 @@ def test_beside_the_watch_a_mac_is_where_it_was_announced_last_as_well(fabric: F
         fabric.lab.host(name).start_agent(reach="watch,evpn")
     fabric.lab.wait_ready(*fabric.daemons)
     assert_mac_moves(fabric, "02:aa:00:00:00:09", 109)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("hanging", [asleep, stopped])
-def test_a_gobgp_that_hangs_is_killed_for_systemd_to_restart(fabric: Fabric, hanging) -> None:
-    daemon, host = fabric.daemons["h1"], fabric.web.host
-    with hanging([process := daemon.process.id]):
-        if hanging is stopped:
-            host.kill_agent()
-            host.start_agent(reach="evpn")
-        assert_replaced(fabric.lab, host, {"GoBGP": process})
-    daemon.start()
-    assert_talk(fabric.web, fabric.db)

@@ -1,4 +1,4 @@
-"""The helpers of one host hang, all at once. `names`, `evpn`, `https` and `mesh` have further kinds."""
+"""The helpers of one host hang, all at once. `names`, `https` and `mesh` have further kinds."""
 
 import signal
 from collections.abc import Iterator

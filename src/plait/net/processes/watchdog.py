@@ -7,7 +7,6 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing, suppress
-from functools import partial
 from pathlib import Path
 from time import gmtime, monotonic, strftime, time
 from typing import NamedTuple
@@ -16,7 +15,6 @@ import structlog
 
 from plait.model.health.fault_kinds import HELPER_HANGS, HELPER_REPLACED
 from plait.model.health.faults import Fault
-from plait.net.processes import programs
 from plait.net.processes.process_id import ProcessId
 from plait.runtime import hangs
 from plait.runtime.tasks import next_tick
@@ -32,13 +30,12 @@ NOTICE_S = 3600.0
 class Helper(NamedTuple):
     """`ask` returns at the helper's answer, and has no timeout. Its OSError is no silence.
 
-    `find` blocks, and needs no answer of the helper. `unit`: a service that systemd would not start again.
+    `find` blocks, and needs no answer of the helper.
     """
 
     name: str
     ask: Callable[[], Awaitable[object]]
     find: Callable[[], ProcessId | None]
-    unit: str = ""
 
 
 class Watchdog:
@@ -57,7 +54,8 @@ class Watchdog:
             if reported != (present := [fault for fault, until in self._faults.values() if time() < until]):
                 self._report(*(reported := present))
             await next_tick(ASKS_EVERY_S)
-            await asyncio.gather(*map(self._check, self._helpers()))
+            with suppress(OSError):  # The agent may lack descriptors to list them.
+                await asyncio.gather(*map(self._check, self._helpers()))
 
     def note_replaced(self, name: str, at: float) -> None:
         """Report that a helper was killed, in seconds since 1970."""
@@ -67,7 +65,7 @@ class Watchdog:
         if (process := await _hung(helper)) is None:
             return
         try:
-            await to_its_end(partial(_kill, process, helper.unit))
+            process.signal(signal.SIGKILL)
         except OSError as error:
             log.error("helper hangs, and can't be killed", helper=helper.name, reason=str(error))
             fault = HELPER_HANGS(helper=helper.name, reason=error.strerror, pid=process.pid)
@@ -99,13 +97,6 @@ async def _hung(helper: Helper) -> ProcessId | None:
         return None
     finally:
         asking.cancel()
-
-
-def _kill(process: ProcessId, unit: str) -> None:
-    is_service = unit and f"/{unit}\n" in Path(f"/proc/{process.pid}/cgroup").read_text()
-    process.signal(signal.SIGKILL)
-    if is_service:
-        programs.run("systemctl", "restart", "--no-block", unit)
 
 
 async def ask_at(path: Path, request: bytes) -> None:
