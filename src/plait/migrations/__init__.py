@@ -15,7 +15,6 @@ When the agent or the API starts, and meets the object:
     ports            0.1.0  taps without an owner, and Docker's endpoints in host names
 When a controller or a relay first serves a host without an agent:
     gateway_bridge   0.5.0  containers that have Docker's gateway bridge from 0.4.0, and its guard
-    relay_dns        0.5.0  a relay that can't ask its host's DNS servers
     host_uplink      0.4.0  ports and published ports that are older than the host uplink
 When the package is upgraded (`plait cluster update-units`), and at each renewal:
     etcd_unit        any    etcd's unit, and settings that admit any peer

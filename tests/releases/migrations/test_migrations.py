@@ -44,14 +44,12 @@ from plait.intent import Intent, audit
 from plait.intent.restrictions import NamedRestrictions
 from plait.intent.services.declarations import is_declared
 from plait.migrations import etcd_unit, gateway_bridge, restrictions
-from plait.migrations.relay_dns import asks_next_server
 from plait.migrations.virtual_ips import EarlierVirtualIps
 from plait.model import codec
 from plait.model.compose.applications import Application, ApplicationService, DataMount
 from plait.model.compose.service_data import ServiceData
-from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.engines.docker import OVERRIDE_FILE
-from plait.model.entities import FixedAddress, Port
+from plait.model.entities import Port
 from plait.model.services import Declaration, DeclaredPublication
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, LearnedAddresses, SparedPorts
@@ -298,23 +296,3 @@ def test_etcd_unit_gets_the_setting_that_admits_only_managers_as_peers(tmp_path:
     for _ in range(2):
         etcd_unit.limit_peers(files)
         assert files.etcd_settings.read_text() == f"{settings}ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
-
-
-@pytest.mark.parametrize(
-    ("upstream", "groups", "address", "expected"),
-    [
-        (None, (), "10.0.0.2", True),
-        (Upstream.PLAIT, (), "10.0.0.2", False),
-        (None, ("closed",), "10.0.0.2", False),
-        (None, (), "10.0.0.3", False),
-    ],
-)
-def test_relay_dns_refuses_only_a_container_with_another_server(upstream, groups, address, expected):
-    port = Port(id="p", name="p", network="n", mac="02:00:00:00:00:02", host="h1", groups=groups)
-    port = replace(port, addresses=(FixedAddress(subnet="s", address=address),))
-    joined = JoinedNetwork(id="d", name="web", network="n", names=(), ips=("10.0.0.2",))
-    engine = Engine("h1")
-    engine.change(
-        [Change(Port, "p", port), Change(ContainerDns, "c", ContainerDns("c", "", (joined,), upstream))]
-    )
-    assert asks_next_server(engine.view, "p") == expected

@@ -68,6 +68,15 @@ async def test_the_relay_reports_its_servers_and_asks_no_other(servers: list[str
             await remote.exchange(STUB, b"query", by_tcp=False)
 
 
+async def test_the_open_call_of_a_former_driver_hides_no_change(servers: list[str]) -> None:
+    dns_servers = relays_handlers()["dns_servers"]
+    known = await dns_servers(None)
+    calls = asyncio.gather(dns_servers(known), dns_servers(known))
+    await asyncio.sleep(0)
+    servers[0] = "192.0.2.53"
+    assert [listed for listed, _ in await asyncio.wait_for(calls, 60)] == [("192.0.2.53",)] * 2
+
+
 async def test_abandoned_queries_do_not_end_the_relays_connection() -> None:
     async with relayed(relays_handlers()) as (remote, reports):
         await reports.get()

@@ -21,16 +21,18 @@ _ANSWERS_WITHIN_S = 4.0
 
 def relays_handlers() -> Handlers:
     """Return the relay's calls for one controller."""
-    sent: Servers | None = None
+    allowed: tuple[str, ...] = ()
 
-    async def dns_servers(only_news: bool) -> Servers:
-        nonlocal sent
-        while (present := docker_dns.servers_of_host(has_docker=True)) == sent and only_news:
+    async def dns_servers(known: Servers | None) -> Servers:
+        # The caller names what it knows, because the call of a driver that has ended stays open here.
+        nonlocal allowed
+        while (present := docker_dns.servers_of_host(has_docker=True)) == known:
             await next_tick(_READS_EVERY_S)
-        return (sent := present)
+        allowed = present[0]
+        return present
 
     async def dns_exchange(server: str, message: bytes, by_tcp: bool) -> bytes:
-        if sent is None or server not in sent[0]:
+        if server not in allowed:
             raise PermissionError(f"{server[:60]!r} is no DNS server of this host")
         async with asyncio.timeout(_ANSWERS_WITHIN_S):
             return await dns_client.exchange(server, message, by_tcp=by_tcp)
@@ -50,13 +52,11 @@ class RelayedDns(RemoteDns):
     async def run(self) -> None:
         """Run for ever."""
         async for retry in Retry():
-            relay, only_news = await self._line.next_relay(), False
+            relay, known = await self._line.next_relay(), None
             try:
                 while True:
-                    self.on_servers(
-                        await relay.call("dns_servers", only_news, returns=cast(type[Servers], Servers))
-                    )
-                    only_news = True
+                    known = await relay.call("dns_servers", known, returns=cast(type[Servers], Servers))
+                    self.on_servers(known)
                     self._is_ready.set()
                     retry.succeeded()
             except OSError as error:

@@ -34,7 +34,6 @@ from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.punt import Punt
-from plait.migrations.relay_dns import asks_next_server
 from plait.net.host_uplink import docker_dns
 from plait.runtime.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
@@ -144,10 +143,6 @@ class InProcessResolver(Part):
             else:
                 settings = Settings(config.dns_zone.lower(), config.dns_ttl_s, *servers)
                 self._outputs.from_elsewhere = remote.exchange
-            is_relay_old = remote is not None and servers is None
-            self._resolver.is_refused = lambda port: (
-                is_relay_old and asks_next_server(self._engine.view, port)
-            )
             if settings.servers != self._resolver.settings.servers:
                 self._resolver.forwarding.cache.clear()
             self._resolver.configure(settings, monotonic())

@@ -3,7 +3,6 @@ clock."""
 
 import math
 import re
-from collections.abc import Callable
 
 import msgspec
 
@@ -78,8 +77,6 @@ class Resolver:
             lambda query: self.index.client(query.client) is None, NEW_PORT_PATIENCE_S
         )
         self.first = FirstAnswers(self)
-        self.is_refused: Callable[[str], bool] = lambda port: False
-        """Whether a port (id) has to ask its next server for outside names."""
         self._replies: list[Output] = []
         self._serial = 0
         self._crowded_at = -math.inf
@@ -262,7 +259,7 @@ class Resolver:
         if restriction is not None:
             self.counts.answered += 1
             return self.outside.refuse(query.client, client, other.query, now, by_tcp=query.by_tcp)
-        if scope.other_names is OtherNames.REFUSE or self.is_refused(client.port):
+        if scope.other_names is OtherNames.REFUSE:
             self.counts.answered += 1
             return refusal(other.query, Code.REFUSED)
         if is_early and self._early.hold(query, now):
