@@ -18,6 +18,7 @@ from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
+from plait.lab.pool import LabPool
 from plait.lab.waiting import wait_until
 from plait.model.networks.host_address import LINK_LOCAL_V4
 
@@ -41,29 +42,29 @@ def test_the_servers_are_those_of_daemon_json_or_else_the_hosts_own(monkeypatch)
         (host.directory / "state" / HUNG_FILE).touch()  # As the unit does after systemd's watchdog.
         systemd.bind(notify := str(host.directory / "notify"))
         start = f"NOTIFY_SOCKET={notify} WATCHDOG_USEC=60000000 {relay} >{host.directory}/relay.log 2>&1 &"
-        monkeypatch.setattr(lab.pool, "start_relay", lambda _: engine.inside("sh", "-c", start))
+        monkeypatch.setattr(LabPool, "start_relay", lambda *_: engine.inside("sh", "-c", start))
         lab.enable_host_uplink()
         lab.pool.start(docker=True, dns_upstream="")
         create_network("web", "--subnet=10.7.0.0/24", engine)
 
         # Only Plait's resolver is asked, because Docker's fallback would hide a fault.
-        options = "--detach", "--name=client", "--net=web", f"--dns={LINK_LOCAL_V4}"
-        engine.docker("run", *options, IMAGE, "sleep", "600")
-
-        def resolves(name: str) -> bool:
-            return OWN_ANSWER in says(engine, "exec", "client", "nslookup", "-type=a", name)
-
+        run = "run", "--rm", "--net=web", f"--dns={LINK_LOCAL_V4}"
+        lookup = *run, IMAGE, "nslookup", "-type=A", OWN_NAMES[0]
         with dns_server(netns.RUN_NETNS / host.namespace, "127.0.0.53"):
-            wait_until(lambda: resolves(OWN_NAMES[0]), "the stub answers", timeout_s=30)
+            assert OWN_ANSWER in engine.docker(*lookup)
 
         with dns_server(netns.RUN_NETNS / lab.provider.far) as clients:
             engine.inside("sh", "-c", f"echo '{json.dumps({'dns': [FAR_V4]})}' >/etc/docker/daemon.json")
             wait_until(
-                lambda: resolves(OWN_NAMES[0]) and clients, "the server of daemon.json answers", timeout_s=60
+                lambda: OWN_ANSWER in says(engine, *lookup) and clients,
+                "the server of daemon.json answers",
+                timeout_s=60,
             )
 
         engine.docker("run", "--detach", "--net=web", "--label=plait.traefik=8099", IMAGE, "sleep", "600")
-        wait_until(lambda: "its host has no agent" in notices(lab, host), "a notice has Traefik's port")
+        wait_until(
+            lambda: "its host has no agent" in notices(lab, host), "a notice has Traefik's port", timeout_s=60
+        )
         wait_until(
             lambda: "the relay for Docker hung" in notices(lab, host), "a notice has the hang", timeout_s=60
         )
