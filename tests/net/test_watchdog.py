@@ -1,20 +1,19 @@
 """The watchdog with real processes, at a faster pace."""
 
 import asyncio
+import select
 import signal
 import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from functools import partial
-from math import inf
 from pathlib import Path
 from time import time
 
 import pytest
 
 from plait.features.encryption.contacts import Relays
-from plait.features.encryption.kernel import mesh_relay
 from plait.model.health.faults import Fault
 from plait.net.processes import watchdog
 from plait.net.processes.process_id import ProcessId
@@ -100,18 +99,16 @@ def test_a_process_that_wants_a_cpu_is_busy_and_a_dead_one_has_no_sample() -> No
     assert process.activity() is None
 
 
-async def test_a_mesh_relay_answers_but_the_requests_do_not_keep_it_running(
-    tmp_path: Path, monkeypatch
-) -> None:
-    clock = iter([0, 1, mesh_relay.IDLE_S + 1])
-    monkeypatch.setattr(mesh_relay, "monotonic", lambda: next(clock, inf))
+async def test_a_mesh_relay_is_silent_only_while_it_leaves_packets_unread(tmp_path: Path) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as entrance:
         entrance.bind(("127.0.0.1", 0))
         (tmp_path / f"relay-{entrance.getsockname()[1]}").touch()
         (helper,) = Relays(tmp_path).helpers()
-        async with asyncio.timeout(60):
-            serving = asyncio.create_task(asyncio.to_thread(mesh_relay.serve, entrance, mesh_relay.Relay()))
-            await helper.ask()
-            second = asyncio.create_task(helper.ask())
-            await serving
-            second.cancel()
+        await asyncio.wait_for(helper.ask(), 60)
+        for _ in range(2):
+            entrance.sendto(b"packet", entrance.getsockname())
+        assert select.select([entrance], [], [], 60)[0]
+        asking = asyncio.create_task(helper.ask())
+        assert not (await asyncio.wait([asking], timeout=hangs.SAMPLE_EVERY_S / 2))[0]
+        entrance.recv(10)
+        await asyncio.wait_for(asking, 60)

@@ -34,6 +34,7 @@ from plait.net.ip.source_address import source_towards
 from plait.net.processes import programs, reexec
 from plait.net.processes.process_id import ProcessId
 from plait.net.processes.watchdog import Helper
+from plait.net.transport import sockets
 from plait.runtime.hangs import SAMPLE_EVERY_S
 from plait.runtime.retry import Retry
 from plait.runtime.tasks import until_one_ends
@@ -290,7 +291,9 @@ class Relays:
         """Return the relays for a watchdog. A peer that loses its relay asks for another."""
         return [
             Helper(
-                f"the mesh's relay at port {port}", partial(_echo, int(port)), partial(ProcessId.read, file)
+                f"the mesh's relay at port {port}",
+                partial(_has_read, int(port)),
+                partial(ProcessId.read, file),
             )
             for file in self._folder.glob("relay-*")
             if (port := file.name.removeprefix("relay-")).isdecimal()
@@ -330,16 +333,12 @@ class Relays:
         return port
 
 
-async def _echo(port: int) -> None:
-    """Return when a relay answers. The request is repeated, because a full queue drops it."""
-    with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as client:
-        client.connect(("127.0.0.1", port))
-        while True:
-            client.send(b"")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(SAMPLE_EVERY_S / 4):
-                    await asyncio.get_running_loop().sock_recv(client, 1)
-                    return
+async def _has_read(port: int) -> None:
+    """Return when a relay's queue is empty or has shrunk. A firewall could drop a request to it."""
+    before = 0
+    while (queued := sockets.queued_bytes(port)) and queued >= before:
+        before = queued
+        await asyncio.sleep(SAMPLE_EVERY_S / 4)
 
 
 def _entrance() -> socket.socket | None:

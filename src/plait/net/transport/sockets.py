@@ -8,7 +8,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import product
@@ -81,17 +81,26 @@ def is_port_holder(pid: int) -> bool:
     return False
 
 
+def queued_bytes(number: int) -> int:
+    """Return the memory of the datagrams that wait to be read at a UDP port."""
+    return sum(int(row[4].partition(":")[2], 16) for row in _listeners("udp", number))
+
+
 def _inodes(protocol: str, number: int, address: str) -> set[str]:
-    found = set()
+    return {
+        row[9]
+        for row in _listeners(protocol, number)
+        if not address or _overlap(ip_address(address), _address_in(row[1].partition(":")[0]))
+    }
+
+
+def _listeners(protocol: str, number: int) -> Iterator[list[str]]:
+    """Yield the columns of each socket that listens at a port. Source: proc_net(5)."""
     for table in (protocol, f"{protocol}6"):
         with suppress(FileNotFoundError):
-            for line in Path("/proc/thread-self/net", table).read_text().splitlines()[1:]:
-                _, local, _, state, *_, inode = line.split()[:10]
-                words, _, port = local.partition(":")
-                is_listening = int(port, 16) == number and (protocol == "udp" or state == _LISTEN)
-                if is_listening and (not address or _overlap(ip_address(address), _address_in(words))):
-                    found.add(inode)
-    return found
+            for row in map(str.split, Path("/proc/thread-self/net", table).read_text().splitlines()[1:]):
+                if int(row[1].partition(":")[2], 16) == number and (protocol == "udp" or row[3] == _LISTEN):
+                    yield row
 
 
 def _address_in(words: str) -> IPv4Address | IPv6Address:

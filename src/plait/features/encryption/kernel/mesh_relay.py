@@ -18,7 +18,6 @@ import hmac
 import signal
 import socket
 import sys
-from time import monotonic
 
 from plait.net.processes import reexec
 
@@ -60,18 +59,11 @@ class Relay:
 
 
 def serve(entrance: socket.socket, relay: Relay) -> None:
-    """Pass packets on until none has come for `IDLE_S`. Echo the empty ones of the agent's watchdog."""
+    """Pass packets on until none has come for `IDLE_S`."""
     entrance.settimeout(IDLE_S)
-    used_at = monotonic()
     while True:
         try:
             data, sender = entrance.recvfrom(_LARGEST_BYTES)
-            if not data and sender[0].removeprefix("::ffff:") == "127.0.0.1":
-                entrance.sendto(data, sender)
-                if monotonic() - used_at > IDLE_S:
-                    return
-                continue
-            used_at = monotonic()
             if (receiver := relay.receive(data, sender)) is not None:
                 entrance.sendto(data, receiver)
         except TimeoutError:
