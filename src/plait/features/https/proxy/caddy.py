@@ -176,7 +176,8 @@ def helper(settings: ProxySettings) -> Helper:
         # The folder belongs to Caddy, which must not make the agent kill another program.
         return ProcessId.of(pid) if Path(f"/proc/{pid}/comm").read_text() == "caddy\n" else None
 
-    request = f"GET /config/admin HTTP/1.0\r\nHost: {caddy_config.ADMIN_HOST}\r\n\r\n".encode()
+    # Go's server answers this itself. The API waits for a reload, which may wait for a CA while Caddy serves.
+    request = b"OPTIONS * HTTP/1.0\r\n\r\n"
     return Helper("the proxy's Caddy", partial(ask_at, settings.admin_socket, request), find)
 
 
