@@ -182,6 +182,7 @@ class ResolverSupervisor(CachePart):
     ) -> None:
         while self._entries.is_stale:
             self._entries.changes()
+            self._has_spoken.set()  # The resolver waits for the agent, and is not to be killed for that.
             await asyncio.sleep(0)
         for portion in whole(self._entries.everything()):
             writer.write(encode(portion))

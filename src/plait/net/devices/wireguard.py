@@ -157,7 +157,8 @@ def helpers(*devices: str) -> list[Helper]:
     def find(device: str) -> ProcessId | None:
         for folder in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
-                if (folder / "cmdline").read_bytes().endswith(f"{USERSPACE}\0{device}\0".encode()):
+                program, _, arguments = (folder / "cmdline").read_text(errors="replace").partition("\0")
+                if (Path(program).name, arguments) == (USERSPACE, f"{device}\0"):
                     return ProcessId.of(int(folder.name))
         return None
 
