@@ -120,6 +120,15 @@ def test_a_new_agent_sees_a_present_loop_but_no_past_one() -> None:
     assert codes(inspected(restarts=7), now=50) == []
 
 
+@pytest.mark.parametrize("ahead_s", [-3600, 3600])
+@pytest.mark.parametrize(("at", "expected"), [(4, LOOP), (60, [])])
+async def test_a_controller_judges_by_the_clock_of_the_host(monkeypatch, ahead_s, at, expected) -> None:
+    monkeypatch.setattr("time.time", lambda: at + ahead_s)
+    host = Host()
+    host.health.note_clock(DockerEvent(action="start", time_ns=at * 10**9))
+    assert [host.sees(container) for container in crashes(3, 1)][-1] == expected
+
+
 async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(monkeypatch) -> None:
     faults, changed = (host := Host()).faults, asyncio.Event()
     monkeypatch.setattr("time.time", lambda: DEPLOY_S - 0.001)

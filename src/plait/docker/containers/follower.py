@@ -156,6 +156,8 @@ class ContainerFollower:
         self._signals.clear()  # Their containers may start again.
 
     async def _take(self, event: DockerEvent) -> None:
+        if not self._site.has_agent:
+            self._parts.health.note_clock(event)
         if event.scope == "swarm" or event.kind == "plugin":
             self._parts.swarm.survey_soon()
         if event.action == "create" and ComposeOrigin.of(event.actor.attributes).project:

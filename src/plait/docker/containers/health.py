@@ -57,6 +57,7 @@ class ApplicationHealth:
         self._awaited: set[str] | None = None
         """The listed containers that are not inspected yet; None while Docker does not answer."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._docker_ahead_s = 0.0
         self._applications = records.find_all(Application, keys.placement.prefix())
         records.watchers.append(self._records_changed)
 
@@ -95,6 +96,11 @@ class ApplicationHealth:
                 self.ends.save(id)
         self._awaited = None
         self._report_services()
+
+    def note_clock(self, event: DockerEvent) -> None:
+        """Take any new event of a Docker on another machine, whose clock dates its containers."""
+        if event.time_ns:
+            self._docker_ahead_s = event.time_ns / 1e9 - time.time()
 
     def note_event(self, id: str, event: DockerEvent) -> None:
         """Take an event of a container. Its inspection has to follow."""
@@ -180,7 +186,7 @@ class ApplicationHealth:
                 self._judge(name)
 
     def _judge(self, name: str) -> None:
-        now, host, seen = time.time(), self._records.host, self._seen[name].values()
+        now, host, seen = time.time() + self._docker_ahead_s, self._records.host, self._seen[name].values()
         by_service: dict[tuple[str, str], list[Observed]] = {}
         failing = set[str]()
         for one in sorted(seen, key=lambda one: one.container.created):
