@@ -52,8 +52,6 @@ def test_gobgp_imports_only_shared_targets_and_the_limit_ends_no_session(alone: 
         assert MACS[4] not in plait(alone, "network foreign web")[1]
         do(alone, "network unshare later")
         wait_prints(alone, "network foreign web", MACS[4])
-        wait_prints(alone, "status", "its route target is 65000:1100")
-        speaker.announce(MACS[1], vni=200, target="65000:1100")
         wait_prints(alone, "status", "all is well")
         listening = [line.split()[3] for line in host.run("ss", "-Hltnp").splitlines() if "gobgpd" in line]
         assert listening == [f"{host.address}:179"]

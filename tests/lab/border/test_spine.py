@@ -193,16 +193,13 @@ def test_the_last_release_is_unchecked_and_its_upgrade_ends_no_session(hosts: Ho
     pinger = Pinger(hosts.machine.namespace, [old.endpoint.v4], interval_s=0.01).start()
     old.host.kill_agent(signal.SIGTERM)
     start_agent(old.host)
-    wait_prints(old.lab, "status", "its AS path has this cluster's AS 65001: remove all neighbors, and add")
+    wait_prints(old.lab, "status", "its AS path has this cluster's AS 65001: kill gobgpd on this host")
     assert pinger.stop().lost == 0
     assert Daemon(old.host.agent_socket).process == process
-    spine = hosts.spine.host.address
-    do(old.lab, f"bgp remove {spine}")
-    eventually(lambda: Daemon(old.host.agent_socket).process is None, "GoBGP has ended")
-    do(old.lab, f"bgp add {spine} --as 65000 --local-as 65001")
+    old.kill_gobgp()
     wait_reaches(hosts.one.endpoint, old.endpoint)
     wait_prints(old.lab, "status", "all is well")
-    do(old.lab, f"bgp remove {spine}")
+    do(old.lab, f"bgp remove {hosts.spine.host.address}")
     old.lab.close()
 
 

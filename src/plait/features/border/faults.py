@@ -209,9 +209,9 @@ def without_listener(fault: Fault, vtep: str) -> Fault:
     if fault.kind is not NEIGHBOUR_DOWN:
         return fault
     return fault.with_remedy(
-        f"{fault.remedy}; this host leaves that port to its own routing daemon, so the neighbor has to "
-        f"listen (or keep that daemon from listening at {vtep}, and kill gobgpd); if that daemon has a "
-        "session with it, too, set option border_address to a further address"
+        f"{fault.remedy}; this host leaves that port to its own routing daemon, so if the neighbor does not "
+        f"listen either, keep that daemon off {vtep} (FRR: --listenon), and kill gobgpd; if that daemon has "
+        "a session with it, too, set option border_address to a further address"
     )
 
 

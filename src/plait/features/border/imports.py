@@ -43,6 +43,7 @@ T = TypeVar("T")
 _RecordId = tuple[type[Foreign], str]
 _Claim = tuple[_RecordId, ForeignVtep | Route]
 """One route's part in a record."""
+OTHER_TARGET = "its route target is"
 _KEEP_NEXT_HOP = "let that router leave the next hop of EVPN routes unchanged"
 
 
@@ -298,7 +299,7 @@ def _mistargeted(segment: str, route: Route, wanted: frozenset[str]) -> Refusal:
     theirs, ours = (", ".join(first_of(public_targets(targets), 5)) for targets in (route.targets, wanted))
     wildcard = f"*:{route.vni}"
     helps = wildcard in with_wildcards(route.targets) and not is_of_plait(route)
-    reason = f"its route target is {theirs or 'missing'}, not {ours}"
+    reason = f"{OTHER_TARGET} {theirs or 'missing'}, not {ours}"
     return Refusal(segment, route.vtep, reason, wildcard if helps else "")
 
 

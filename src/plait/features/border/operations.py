@@ -147,7 +147,7 @@ async def neighbors(listed: Listing) -> Result[list[NeighborRow]]:
     """List the BGP neighbors of this host's GoBGP, and how many routes they exchange.
 
     REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why. ACCEPTED is GoBGP's count
-    without these. It may include routes of networks that are not shared here.
+    without these and the cluster's own. It may include routes of networks that are not shared here.
     """
     return await listed.ask(lambda: listed.context.ask("bgp_neighbours"))
 

@@ -46,9 +46,9 @@ AT_ONCE = 16
 def echoing_vteps(view: View, announced: Collection[int]) -> dict[str, list[int]]:
     """Return the VTEPs that return echoes, each with its VNIs among those that this host has `announced`."""
     lens, vnis = Lens(view), defaultdict(list)
-    for foreign in view.all(ForeignVtep):
+    for foreign in (foreign for foreign in view.all(ForeignVtep) if ECHOES in foreign.targets):
         shared = shared_network(lens, foreign.segment) or shared_router(lens, foreign.segment)
-        if ECHOES in foreign.targets and shared is not None and shared[1].vni in announced:
+        if shared is not None and shared[1].vni in announced:
             vnis[foreign.vtep].append(shared[1].vni)
     return dict(vnis)
 

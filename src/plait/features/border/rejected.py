@@ -5,12 +5,12 @@ and derives the reason from the route. Source: `handleUpdate` in pkg/server/peer
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import aclosing
 from time import process_time
 from typing import NamedTuple
 
-from plait.features.border.imports import Imports, Refusal, Scope
+from plait.features.border.imports import OTHER_TARGET, Imports, Refusal, Scope
 from plait.features.border.session import Session
 from plait.model.messages import Message
 from plait.reach.evpn.codec import Provenance
@@ -29,9 +29,9 @@ def rejection(route: Route, provenance: Provenance, *, vtep: str, asn: int, rout
         reason = f"its originator has this host's BGP identifier {router_id}"
         return Message(reason, "give that router another router id")
     if asn in provenance.as_path:
-        remedy = "remove all neighbors, and add them again"
-        if not is_of_plait(route):  # Otherwise the session is as old as Plait 0.5.0.
-            remedy += " with another --local-as"
+        remedy = "remove all neighbors, and add them again with another --local-as"
+        if is_of_plait(route):  # Only a session of Plait 0.5.0 rejects it.
+            remedy = "kill gobgpd on this host, and the agent starts one that accepts it"
         return Message(f"its AS path has this cluster's AS {asn}", remedy)
     return Message("GoBGP has rejected it", "compare it with the other routes in 'plait bgp routes'")
 
@@ -71,7 +71,7 @@ async def _read(session: Session, neighbour: str, scope: Scope, *, most: int | N
 
 
 class RejectedRoutes:
-    """`refusals`: those that two readings in a row have found, because a route may just be on its way."""
+    """`refusals`: those of the routes that two readings in a row have missed, as one may be on its way."""
 
     def __init__(self) -> None:
         self.refusals: set[Refusal] = set()
@@ -87,28 +87,40 @@ class RejectedRoutes:
     async def follow(
         self, session: Session, scope: Callable[[], Scope], on_change: Callable[[], None]
     ) -> None:
-        """Read each neighbour twice after each change. Raises GobgpError."""
-        found: dict[str, set[Refusal]] = {}
-        lasting: dict[str, set[Refusal]] = {}
-        read_at: dict[str, object] = {}
+        """Read all neighbours after a change, and again while a refusal is new. Raises GobgpError.
+
+        One neighbour's change concerns the others, because the table may have had their routes from it.
+        """
+        found: dict[Key, Refusal] = {}
+        read_at: object = None
         pause_s = _LEAST_PAUSE_S
         try:
             while True:
                 await asyncio.sleep(pause_s)
-                began, peers = process_time(), await session.gobgp.neighbours()
-                for peer in peers:
-                    address, current = peer.conf.neighbor_address, scope()
-                    state = peer.state.session_state, peer.state.messages.received.update, current.shared
-                    if state != read_at.get(address) or found[address] != lasting[address]:
-                        listing = self._last[address] = await _read(session, address, current, most=None)
-                        # The session reports a malformed route, which has no segment.
-                        now = {refusal for refusal in listing.refused.values() if refusal.segment}
-                        lasting[address] = now & found.get(address, set())
-                        found[address], read_at[address] = now, state
-                refusals = {refusal for peer in peers for refusal in lasting[peer.conf.neighbor_address]}
-                if refusals != self.refusals:
-                    self.refusals = refusals
+                began, current = process_time(), scope()
+                peers = {peer.conf.neighbor_address: peer.state for peer in await session.gobgp.neighbours()}
+                updates = {
+                    at: (peer.session_state, peer.messages.received.update) for at, peer in peers.items()
+                }
+                if (updates, current) != read_at:
+                    self._last = {at: await _read(session, at, current, most=None) for at in peers}
+                    earlier, found = found, {}
+                    for listing in self._last.values():
+                        found |= listing.refused
+                    read_at = (updates, current) if found.keys() <= earlier.keys() else None
+                    self.refusals = {found[key] for key in found.keys() & earlier.keys()}
                     on_change()
                 pause_s = _LEAST_PAUSE_S + _PAUSE_PER_WORK * (process_time() - began)
         finally:
             self.refusals, self._last = set(), {}
+
+    def faulty(self, shared: Collection[str], connected: Collection[str]) -> Iterator[Refusal]:
+        """Yield the refusals to report. `connected`: those of the `shared` segments that use a route.
+
+        There, a route with an unrelated target is another network's, because clusters choose equal VNIs.
+        A malformed route has no segment, and the session reports it.
+        """
+        for refusal in self.refusals:
+            is_unrelated = refusal.segment in connected and refusal.reason.startswith(OTHER_TARGET)
+            if refusal.segment in shared and not is_unrelated:
+                yield refusal

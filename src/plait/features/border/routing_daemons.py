@@ -13,7 +13,7 @@ FILES = (
     (
         Path("/etc/frr/daemons"),
         r"""^bgpd=["']?yes""",
-        r"""^bgpd_options=.*[\s"'](-[lp]|--listenon|--bgp_port)""",
+        r"""^bgpd_options=.*[\s"'](-l|--listenon|(-p|--bgp_port)(?![\s=]*179\b))""",
     ),
     (
         Path("/etc/bird/bird.conf"),
@@ -30,6 +30,7 @@ def claim_times(address: str) -> Iterator[float]:
         with suppress(OSError):
             text = path.read_text(errors="replace")
             limit = re.search(f"{limits}.*", text, re.MULTILINE)
-            spares = limit is not None and address not in re.split(r"""[\s="']""", limit[0])
+            own = {address, "::" if ":" in address else "0.0.0.0"}
+            spares = limit is not None and own.isdisjoint(re.split(r"""[\s="']""", limit[0]))
             if re.search(enables, text, re.MULTILINE) and not spares:
                 yield path.stat().st_mtime

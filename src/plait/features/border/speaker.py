@@ -32,7 +32,7 @@ from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.health.faults import Fault
-from plait.model.routing.border import ForeignPrefix
+from plait.model.routing.border import ForeignPrefix, ForeignVtep
 from plait.model.routing.route_targets import RETURNED, excess_targets, private_target
 from plait.model.routing.routers import Router
 from plait.model.underlay.mesh import Encryption
@@ -299,10 +299,12 @@ class Speaker:
     def _unused_routes(self) -> Iterator[Fault]:
         if self._imports.waiting:
             yield faults.TOO_MANY_ROUTES(limit=self._limit)
-        refusals = {*self._imports.refusals}
-        if all_upgraded(self._engine.view.all(LiveHost)):
-            shared = self._imports.scope.shared
-            refusals |= {refusal for refusal in self._rejected.refusals if refusal.segment in shared}
+        view, refusals = self._engine.view, {*self._imports.refusals}
+        if all_upgraded(view.all(LiveHost)):
+            connected = {foreign.segment for foreign in view.all(ForeignVtep)}
+            refusals.update(self._rejected.faulty(self._imports.scope.shared, connected))
+        else:  # Those with their own remedy are new problems.
+            refusals = {refusal for refusal in refusals if not refusal.remedy}
         yield from faults.refused_routes(refusals, self._names)
 
     # -- `plait bgp`

@@ -77,6 +77,8 @@ def files(tmp_path, monkeypatch):
         ("daemons", 'bgpd=yes\nbgpd_options="-A 127.0.0.1 --listenon=192.0.2.11"', False),
         ("daemons", 'bgpd=yes\nbgpd_options="-p 0"', False),
         ("daemons", 'bgpd=yes\nbgpd_options="-l 192.0.2.1 -l 192.0.2.9"', True),
+        ("daemons", 'bgpd=yes\nbgpd_options="-l 0.0.0.0"', True),
+        ("daemons", 'bgpd=yes\nbgpd_options="--bgp_port=179"', True),
         ("bird.conf", "# protocol bgp uplink {\nprotocol ospf {}", False),
         ("bird.conf", "protocol bgp uplink {\n  # strict bind;\n}", True),
         ("bird.conf", "protocol bgp uplink {\n  strict bind no;\n}", True),

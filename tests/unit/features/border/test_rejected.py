@@ -30,7 +30,7 @@ class Neighbour:
 
     async def _sent(self, neighbour: str) -> AsyncIterator[tuple[Route, Provenance]]:
         self.readings += 1
-        for route in self.routes:
+        for route in self.routes if neighbour == self.peer.conf.neighbor_address else ():
             yield route, Provenance(as_path=(65009, 65000))
 
     def send(self, *routes: Route) -> None:
@@ -68,6 +68,35 @@ async def test_a_route_that_was_on_its_way_is_never_reported(neighbour: Neighbou
     assert await neighbour.check() == 0
     neighbour.session.table[OF_RACK.key] = OF_RACK
     assert await neighbour.check() == 0
+
+
+async def test_a_busy_vtep_is_not_reported_for_other_routes_on_their_way(neighbour: Neighbour) -> None:
+    for number in range(3):
+        neighbour.send(numbered(number))
+        assert await neighbour.check() == 0
+
+
+async def test_a_route_is_reported_when_the_neighbour_with_its_usable_copy_is_lost(
+    neighbour: Neighbour,
+) -> None:
+    other = pb.Peer(conf={"neighbor_address": "192.0.2.99"})
+    neighbour.session.gobgp.neighbours.return_value.append(other)
+    neighbour.session.table[OF_RACK.key] = OF_RACK
+    neighbour.send(OF_RACK)
+    assert [await neighbour.check() for _ in range(2)] == [0, 0]
+    neighbour.session.table.clear()
+    other.state.session_state = 1
+    assert [await neighbour.check() for _ in range(2)] == [0, 1]
+
+
+async def test_an_unrelated_target_in_the_same_vni_is_a_fault_only_while_no_route_is_used(
+    neighbour: Neighbour,
+) -> None:
+    neighbour.send(OF_RACK, replace(numbered(1), targets=frozenset({"1:7"})))
+    assert [await neighbour.check() for _ in range(2)] == [0, 2]
+    assert len([*neighbour.rejected.faulty({"web"}, ())]) == 2
+    assert ["AS path" in refusal.reason for refusal in neighbour.rejected.faulty({"web"}, {"web"})] == [True]
+    assert not [*neighbour.rejected.faulty((), ())]
 
 
 async def test_the_cluster_s_own_routes_and_another_network_s_are_no_fault(neighbour: Neighbour) -> None:

@@ -13,9 +13,11 @@ from plait.agent.engine import Engine
 from plait.features.border import faults, speaker
 from plait.features.border.agent import HostBorder
 from plait.features.border.daemon import AddressMissing
-from plait.features.border.imports import Imports, Scope, Underlay
+from plait.features.border.imports import Imports, Refusal, Scope, Underlay
 from plait.features.border.model import BgpNeighbour
 from plait.features.border.options import BorderOptions
+from plait.model.entities import Network
+from plait.model.routing.border import ForeignVtep
 from plait.model.underlay.mesh import Encryption
 from plait.model.view.records import Change
 from plait.reach.evpn.codec import EVPN, Provenance, decode_received, encode
@@ -149,3 +151,22 @@ async def test_a_route_with_an_invalid_next_hop_is_listed_with_that_reason(host:
     running._session = Mock(gobgp=gobgp, sent_by=sent_by, table={})
     rows = [(row["mac"], row["refused"]) for row in await running.route_rows()]
     assert rows == [(route.mac, "224.0.0.5 is not a unicast address")]
+
+
+@pytest.mark.parametrize(
+    ("is_upgraded", "is_connected", "reported"),
+    [(False, False, ["old"]), (True, False, ["old", "relayed", "other"]), (True, True, ["old", "relayed"])],
+)
+async def test_new_refusals_wait_for_the_upgrade_and_spare_a_network_of_the_same_vni(
+    host: Host, monkeypatch, is_upgraded: bool, is_connected: bool, reported: list[str]
+) -> None:
+    monkeypatch.setattr(speaker, "all_upgraded", lambda hosts: is_upgraded)
+    running, web = host.border._running_speaker(), Segment(vni=100, exports=frozenset({"1:100"})).completed(1)
+    running._names = {"web": Network(id="web", name="web", vni=100)}
+    running._imports = Imports(Scope({"web": web}, {}, Underlay("192.0.2.11")), ())
+    running._imports.refusals.update([Refusal("web", "1", "old"), Refusal("web", "2", "relayed", remedy="x")])
+    running._rejected.refusals = {Refusal("web", "3", "its route target is other")}
+    rack = ForeignVtep("web", "192.0.2.50")
+    host.engine.change([Change(ForeignVtep, rack.id, rack)] * is_connected)
+    texts = " ".join(fault.text for fault in running._unused_routes())
+    assert [reason for reason in ("old", "relayed", "other") if f" {reason}" in texts] == reported
