@@ -21,8 +21,13 @@ _SECRET_NAME = re.compile(
     r"|(?<![a-z])(pw|pin|psk)(?![a-z])|(pw|auth|authorization)$",
     re.IGNORECASE,
 )
-_URL_PASSWORD = re.compile(r"://[^\s:/]*:(?!\d+/@)([^\s@]+(?:@[^\s@/]*)*)@")
-"""Users leave a slash or an @ in a password unquoted. The exception is a port before a path like /@scope."""
+_URL_PASSWORD = re.compile(
+    r"://[^\s:/]*:(?!\d+/@)([^\s@]+(?:@[^\s@/]*)*)(?=@)|(?i:[?&;](?:password|pwd)=)([^\s&;'\"]+)"
+)
+"""Users leave a slash or an @ in a password unquoted. The exception is a port before a path like /@scope.
+
+JDBC and libpq also take a password as a parameter.
+"""
 _PLAIN_PART = re.compile(r"(?:[A-Z]?[a-z]{1,14}|[A-Z]{1,10})\d{0,2}|\d{1,5}[A-Za-z]{0,2}|")
 _SEPARATOR = re.compile(r"://|:(?=\d)|[-_./, ]")
 _MOST_PARTS = 8
@@ -39,8 +44,9 @@ def is_secret(name: str, value: object) -> bool:
     return bool(_SECRET_NAME.search(name) or _URL_PASSWORD.search(str(value)))
 
 
-def without_url_passwords(text: str) -> str:
-    return _URL_PASSWORD.sub(lambda url: f"{url[0][: url.start(1) - url.start()]}{MASK}@", text)
+def _url_passwords(text: str) -> set[str]:
+    written = {"".join(groups) for groups in _URL_PASSWORD.findall(text)}
+    return {*written, *map(unquote, written)}
 
 
 def _is_plain(value: str) -> bool:
@@ -75,8 +81,7 @@ class Secrets:
                 self._possible.update(
                     part for value in values for part in _parts(value) if not _is_plain(part)
                 )
-                values = {password for value in values for password in _URL_PASSWORD.findall(value)}
-                values |= {*map(unquote, values)}
+                values = {password for value in values for password in _url_passwords(value)}
             self._certain.update(part for value in values for part in _parts(value))
             inside_secrets.update(one[0] or one[2] for value in values for one in _VARIABLE.findall(value))
 
@@ -86,8 +91,7 @@ class Secrets:
         for workload in workloads.values():
             for variable, printed in (workload.get("environment") or {}).items():
                 value = (printed or "").replace("$$", "$")
-                passwords = _URL_PASSWORD.findall(value)
-                self._certain.update(passwords, map(unquote, passwords))
+                self._certain.update(_url_passwords(value))
                 self._certain.update((value, *value.splitlines()) if _SECRET_NAME.search(variable) else ())
 
     def masked(self, text: str) -> str:
@@ -101,4 +105,5 @@ class Secrets:
             for form in sorted(forms, key=len, reverse=True)
             if len(form) >= _SHORTEST_PART or re.search(r"\w", form)
         ]
-        return without_url_passwords(re.sub("|".join(patterns), MASK, text) if patterns else text)
+        text = re.sub("|".join(patterns), MASK, text) if patterns else text
+        return _URL_PASSWORD.sub(lambda url: url[0].removesuffix(url[1] or url[2]) + MASK, text)

@@ -59,6 +59,8 @@ def test_each_secret_that_compose_reads_is_masked(text: str, tmp_path) -> None:
         ("TOKEN=${OTHER:-hush}", "hush"),
         ("HOOK=https://chat.example.com/T0A1B/hushXq7Lp", "POST https://chat.example.com/T0A1B/hushXq7Lp"),
         ("LOGIN=admin:hush", "admin:hush"),
+        ("", "jdbc:postgresql://db/shop?user=shop&password=hush&ssl=true"),
+        ("DATABASE=jdbc:sqlserver://db;Password=hush;user=shop", "the password 'hush' is wrong"),
     ],
 )
 def test_an_error_does_not_quote_a_value(text: str, message: str) -> None:
