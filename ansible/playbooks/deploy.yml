@@ -104,13 +104,27 @@
   gather_facts: false
   vars_files: [../roles/plait/vars/main.yml]
   tasks:
-    - name: Copy the project, and run its deployment
-      plait.cluster.project:
-        project: *project
-        plan: "{{ plait_plan }}"
-        checked: "{{ plait_checked }}"
-        step: deploy
-      register: plait_deployed
+    - name: Take the host's turn
+      block:
+        - name: Copy the project, and run its deployment
+          plait.cluster.project:
+            project: *project
+            plan: "{{ plait_plan }}"
+            checked: "{{ plait_checked }}"
+            step: deploy
+          register: plait_deployed
+      always:
+        # nginx resolves its upstreams only when it reads its configuration. A rollback gives new addresses, too.
+        - name: Reload nginx on the other hosts # noqa: risky-shell-pipe no-handler
+          ansible.builtin.shell:
+            cmd: >-
+              docker ps --no-trunc --filter label=com.docker.compose.project={{ plait_plan.name | quote }} |
+              awk '/nginx/ { print $1 }' | while read -r id; do docker exec "$id" nginx -s reload || true; done
+          delegate_to: "{{ item }}"
+          loop: "{{ plait_plan.hosts | difference([inventory_hostname]) }}"
+          when: plait_deployed is changed
+          changed_when: true
+          ignore_unreachable: true
 
 # The last host comes first, because a host that could not start has lacked the services of later ones.
 - name: Judge all hosts

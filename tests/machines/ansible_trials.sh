@@ -20,9 +20,11 @@ all_trials() {
     an_orphan_is_removed_on_request
     an_ended_application_is_deployed_again
     a_changed_proxy_takes_effect
+    nginx_follows_an_app_on_another_host
     end_pinboard
     a_ci_user_deploys_through_sudo
     move_trials
+    watch_commands h2 # It has rebooted.
     a_third_host_joins_after_a_failure
     three_hosts_become_managers
     the_upgrade_stops_at_a_broken_host
@@ -80,14 +82,15 @@ while_unreachable() { # $1: a host, whose sshd is down while the other arguments
 
 inventory_of_the_page() { block $page "$(grep -n "^\`\`\`yaml $1" $page | cut -d : -f 1)"; }
 
+watch_commands() { # $1: hosts
+    on_each "$1" "systemd-run --quiet --unit=watcher -p StandardOutput=append:/var/local/commands \
+        sh -c 'while sleep 0.3; do ps -eww -o args; done | grep --line-buffered -E \"cluster (join|promote)|plait-1\"'"
+}
+
 the_inventory_is_written() {
-    local host
     inventory_of_the_page inventory.yml >"$laptop/inventory.yml"
     OWN_VALUES=/ansible-playbook/d follow $page '^## Install'
-    for host in $hosts; do
-        on "$host" <<<"systemd-run --quiet --unit=watcher -p StandardOutput=file:/run/commands \
-            sh -c 'while sleep 0.3; do ps -eww -o args; done | grep --line-buffered -E \"cluster (join|promote)|plait-1\"'"
-    done
+    watch_commands "$hosts"
     on h1 <<<'apt-get install docker.io >/dev/null 2>&1'
     pull_images h1
     on h1 <<<'docker run -d --name before nginx'
@@ -368,8 +371,15 @@ a_changed_proxy_takes_effect() {
     echo 'services: {app: {labels: {plait.service: "pins:8000"}, healthcheck: {test: [CMD, curl, -f, "127.0.0.1:8000"], interval: 2s}}}' \
         >"$pinboard/docker-compose.override.yml"
     sed -i s/app:8000/pins.plait.internal:8000/ "$pinboard/nginx.conf"
-    has_said 'begin with --limit h2' # The load balancer's name exists only once h2 has the label.
-    play deploy 0 '-e @pins.yml --limit h2'
+    play deploy 0 '-e @pins.yml' # h2 comes first, because it creates the load balancer.
+    pin
+}
+
+nginx_follows_an_app_on_another_host() {
+    say "nginx has the plain upstream again, and a rolling update gives the app another address"
+    sed -i s/pins.plait.internal:8000/app:8000/ "$pinboard/nginx.conf"
+    play deploy 0 '-e @pins.yml'
+    echo '# A new release.' >>"$pinboard/app/pins.py"
     play deploy 0 '-e @pins.yml'
     pin
 }
@@ -469,8 +479,8 @@ no_secret_was_shown_or_left() {
     say "no output, command line or log has a secret, and no file has a token"
     ! grep -E "$token_form|Secret" "$place/outputs" | cut -c -300 | grep . || fail "Ansible has shown a secret"
     ! grep -rlE "$token_form" "$laptop" || fail "the laptop has a token"
-    on_each 'h2 h4' 'grep -m 1 "cluster join" /run/commands'
+    on_each 'h2 h4' 'grep -m 1 "cluster join" /var/local/commands'
     # The journal has this command, too.
-    on_each "$hosts" "! { grep -rlsE '$token_form' /run/commands /etc /home /root /tmp /var/tmp /var/log /var/lib/plait || true
+    on_each "$hosts" "! { grep -rlsE '$token_form' /var/local/commands /etc /home /root /tmp /var/tmp /var/log /var/lib/plait || true
         journalctl | grep -E '$token_form|S[e]cret'; } | grep ."
 }

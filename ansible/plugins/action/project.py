@@ -65,5 +65,4 @@ class ActionModule(ActionBase):
         arguments |= {key: plan.get(key) for key in ("name", "named", "placed", "is_new", "is_first")}
         arguments |= {"archive": sent, "step": self._task.args["step"], "services": plan["services"][host]}
         arguments |= {"env_file": laptop.env_files_name(project)}
-        arguments |= {"later": plan["order"][plan["order"].index(host) + 1 :]}
         return self._execute_module("plait.cluster.project", arguments, task_vars=task_vars)

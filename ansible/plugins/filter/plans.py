@@ -264,7 +264,7 @@ def deployment_plan(
     """Return the hosts in their `order`, and the `commands` that store `placement` in the cluster.
 
     `services`: those of each host afterwards. `leaving`: the stored services that would leave their data.
-    `moves`: those of the services `to_move`, which take it along.
+    `moves`: those of the services `to_move`, which take it along. `hosts`: also those outside `--limit`.
     """
     if not name:
         raise Refusal("plait_project is not set: set it to the project's folder on this machine")
@@ -311,6 +311,7 @@ def deployment_plan(
     return {
         "name": name,
         "order": order,
+        "hosts": [host for host in names if names[host] in involved],
         "commands": commands if application else [["plait", "application", "create", name], *commands],
         "named": list(wanted),
         "placed": sorted({*wanted, *(service for service, on in after.items() if on)}),
@@ -326,6 +327,7 @@ def checked_plan(plan: Plan, checks: Sequence[Mapping[str, Any]]) -> Plan:
     """Complete a plan by the `checks` of the new files on its hosts.
 
     `is_first`: no host has an older version that serves, so all may start before any is judged.
+    `order`: a host comes last if its proxy gets a new upstream, which another host may have to create.
     """
     for row in plan["leaving"]:
         name = row["service"]
@@ -339,7 +341,10 @@ def checked_plan(plan: Plan, checks: Sequence[Mapping[str, Any]]) -> Plan:
                 f"{', '.join(paths)}: add {name} to plait_move to take the data along; only for logs or a "
                 "cache, list the path in the service's label plait.no-data instead"
             )
-    return plan | {"is_first": not any(check["is_serving"] for check in checks)}
+    by_host = zip(plan["order"], checks, strict=False)
+    late = {host for host, check in by_host if check["is_serving"] and check["has_new_upstream"]}
+    order = sorted(plan["order"], key=lambda host: host in late)
+    return plan | {"order": order, "is_first": not any(check["is_serving"] for check in checks)}
 
 
 def _read_placement(placement: object, hosts: Sequence[Host]) -> dict[str, list[str]]:

@@ -25,6 +25,8 @@ Mount = Mapping[str, str]
 FOLDER = "folder"
 """The digest of a folder."""
 _ENV_FILE = re.compile(r".*\.env|\.env\.(?!example|sample).*")
+PROXY_FILES = (".conf", ".cfg", ".template")
+"""The suffixes of the files of nginx and HAProxy."""
 _MOST_LINKS = 40
 """As many as Linux follows in a path."""
 
@@ -71,6 +73,19 @@ def lacking_targets(folder: Path, new: Mapping[str, str], mounted: Iterable[str]
         if first and not os.path.exists(path):
             lacking[first] = os.path.relpath(path, folder) if is_within(path, str(folder)) else path
     return lacking
+
+
+def has_new_upstream(stage: Path, folder: Path, mounted: Collection[str], elsewhere: Collection[str]) -> bool:
+    """Whether a mounted file of a proxy newly names a load balancer, or a service that runs `elsewhere`."""
+
+    def names_in(path: Path) -> set[str]:
+        text = path.read_text(errors="replace") if path.is_file() else ""
+        return set(re.findall(r"[\w.-]+(?=:\d)|(?<=://)[\w.-]+|[\w.-]+\.plait\.internal", text))
+
+    files = (path.relative_to(stage) for path in stage.rglob("*") if path.suffix in PROXY_FILES)
+    own = (file for file in files if any(is_within(str(folder / file), outer) for outer in mounted))
+    new = (name for file in own for name in names_in(stage / file) - names_in(folder / file))
+    return any(name in elsewhere or name.endswith(".plait.internal") for name in new)
 
 
 def check_env(stage: Path, folder: Path, old: Mapping[str, str]) -> None:

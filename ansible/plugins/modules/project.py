@@ -185,8 +185,10 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
     if params["step"] == "check":
         has = {name: os.path.lexists(folder / name) for name in data}
         sent = {name: digest for name, digest in project_folder.digests(stage).items() if not has.get(name)}
+        elsewhere = {*params["placed"]} - {*params["services"]}
         return {
             "data": has,
+            "has_new_upstream": project_folder.has_new_upstream(stage, folder, mounted, elsewhere),
             "lacking_targets": project_folder.lacking_targets(folder, sent, mounted),
             "mounts": [{key: one[key] for key in ("service", "path", "kind")} for one in listed["mounts"]],
             "is_serving": turns.is_serving(params["name"], present, record),
@@ -240,16 +242,10 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         return result
     try:
         output = execute(module, folder, turn.commands)
-    except ProgramError as error:
+    except ProgramError:
         if turn.is_waiting:
             return result | {"is_waiting": True}
-        headline, output = error.args
-        if params["later"] and params["step"] == "deploy":
-            later = ",".join(params["later"])
-            output += (
-                f"{later} has the former files: if this host needs the new ones, begin with --limit {later}"
-            )
-        raise ProgramError(headline, output) from None
+        raise
     save(folder, record | {"deployed": release.fingerprint(containers(module)), "is_first": turn.is_waiting})
     return result | {"is_waiting": turn.is_waiting, "output": output}
 
@@ -259,7 +255,7 @@ def main() -> None:
     module = host.start(
         {
             **{key: {"required": True} for key in ("archive", "path", "name", "command", "env_file", "step")},
-            **dict.fromkeys(("named", "placed", "services", "later"), names),
+            **dict.fromkeys(("named", "placed", "services"), names),
             **{key: {"type": "bool"} for key in ("force", "remove_orphans", "is_new", "is_first")},
         }
     )

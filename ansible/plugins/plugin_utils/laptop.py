@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 
+from ..module_utils.project_folder import PROXY_FILES
+
 _NEVER_SENT = (".git", "/.plait-ansible.json", "/compose.plait.yaml*")
 _LARGEST_SETTINGS_BYTES = 1 << 20
 
@@ -90,7 +92,7 @@ def check_links(files: Collection[str], lacking_targets: Mapping[str, str]) -> N
 
 
 def settings_among(files: Mapping[str, Path]) -> dict[str, Path]:
-    """Return what Compose may read: YAML files, env files, and the files that they name."""
+    """Return what the check may read: YAML files, env files, the files that they name, and a proxy's."""
     small = {
         name: path
         for name, path in files.items()
@@ -101,7 +103,9 @@ def settings_among(files: Mapping[str, Path]) -> dict[str, Path]:
     return {
         name: path
         for name, path in files.items()
-        if name in chosen or path.is_symlink() or (name in small and path.name in text)
+        if name in chosen
+        or path.is_symlink()
+        or (name in small and (path.name in text or path.suffix in PROXY_FILES))
     }
 
 

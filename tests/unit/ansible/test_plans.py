@@ -222,9 +222,9 @@ def test_only_a_service_of_plait_move_takes_its_data_along() -> None:
     assert "can't move db from h1 to h3 without h1" in plan(["db"], limit="c")["refusal"]
 
 
-def check(*, is_serving: bool = True, **kinds: str) -> dict[str, Any]:
+def check(*, is_serving: bool = True, has_new_upstream: bool = False, **kinds: str) -> dict[str, Any]:
     mounts = [{"service": "db", "path": f"/{name}", "kind": kind} for name, kind in kinds.items()]
-    return {"mounts": mounts, "is_serving": is_serving}
+    return {"mounts": mounts, "is_serving": is_serving, "has_new_upstream": has_new_upstream}
 
 
 @pytest.mark.parametrize(
@@ -255,3 +255,20 @@ def test_a_service_that_keeps_its_host_may_get_another() -> None:
 def test_a_deployment_is_the_first_if_no_host_serves(serving: tuple, is_first: bool) -> None:
     checks = [check(is_serving=is_serving) for is_serving in serving]
     assert plans.checked_plan(deployment({}), checks)["is_first"] is is_first
+
+
+@pytest.mark.parametrize(
+    ("first", "order"),
+    [
+        (check(), ["a", "b"]),
+        (check(has_new_upstream=True), ["b", "a"]),
+        (check(has_new_upstream=True, is_serving=False), ["a", "b"]),
+    ],
+)
+def test_a_serving_host_comes_last_if_its_proxy_gets_a_new_upstream(first: dict, order: list) -> None:
+    assert plans.checked_plan(deployment({}), [first, check()])["order"] == order
+
+
+def test_nginx_is_reloaded_on_the_application_s_hosts_that_answer_despite_a_limit() -> None:
+    assert deployment({}, limit="b")["hosts"] == ["a", "b"]
+    assert deployment({}, THREE | {"a": SILENT}, limit="b")["hosts"] == ["b"]

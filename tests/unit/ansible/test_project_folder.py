@@ -165,6 +165,28 @@ def test_the_laptop_sends_neither_data_nor_excluded_nor_generated_files(tmp_path
         assert sent.extractfile(".env").read() == b"live"
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "is_new"),
+    [
+        ("conf.d/site.conf", "upstream app { server app.plait.internal:8000; }", True),
+        ("conf.d/site.conf", "set $api api.plait.internal;", True),
+        ("conf.d/more.conf.template", "proxy_pass http://search/;", True),
+        ("conf.d/haproxy.cfg", "server one search:9200 check", True),
+        ("conf.d/site.conf", "upstream app { server app:8001; } # search", False),
+        ("conf.d/site.conf", "proxy_pass http://local:80; return 301 https://search.example.com;", False),
+        ("conf.d/worker.py", "get('http://search/')", False),
+        ("unmounted.conf", "proxy_pass http://search/;", False),
+    ],
+)
+def test_a_proxy_s_new_upstream_is_seen_before_the_copy(
+    tmp_path: Path, name: str, text: str, is_new: bool
+) -> None:
+    folder = write(tmp_path / "host", {"conf.d/site.conf": "upstream app { server app:8000; }"})
+    sent = laptop.settings_among(laptop.project_files(project(write(tmp_path / "laptop", {name: text}))))
+    stage = write(tmp_path / "stage", {name: path.read_text() for name, path in sent.items()})
+    assert project_folder.has_new_upstream(stage, folder, [f"{folder}/conf.d"], {"app", "search"}) is is_new
+
+
 def test_the_check_gets_only_the_files_that_compose_may_read(tmp_path: Path) -> None:
     write(tmp_path, {"compose.yaml": "env_file: etc/app.conf", "etc/app.conf": "", "db/1259": "", ".env": ""})
     settings = laptop.settings_among(laptop.project_files(project(tmp_path)))
