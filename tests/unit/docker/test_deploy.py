@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import time
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,11 +15,12 @@ from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts
 from plait.docker.deploy import judge, mounted_files, services, sites
 from plait.docker.deploy.judge import Answer, Finding, Verdict
-from plait.docker.deploy.notes import Notes, Run
+from plait.docker.deploy.notes import Former, Notes, Run
 from plait.frontends.engines.labels import Site
 from plait.model.checks import Invalid
-from plait.model.compose.applications import ApplicationService
+from plait.model.compose.applications import ApplicationService, Mode
 from plait.net.docker.containers import Container
+from plait.net.docker.objects import Image
 
 STARTS, FALTERS, FAILS, UNKNOWN = Verdict
 ROLLS = {"labels": {"plait.service": "api:80"}, "healthcheck": {"test": ["CMD", "true"]}}
@@ -63,6 +65,7 @@ def project(own=(), checkout=None, **by_name):
         (container("exited", ExitCode=1), FAILS),
         (container("exited", policy="unless-stopped"), FAILS),
         (container("exited", labels={"plait.http": "a.example"}), FAILS),
+        (container("exited", Error="port is already allocated"), FAILS),
         (container("created", at=None), FAILS),
         (container("restarting", at=104), FALTERS),
         (container("restarting", at=106), FAILS),
@@ -94,6 +97,11 @@ def test_a_worker_that_exits_with_0_is_no_job_if_it_ran_for_longer_before(served
 def test_what_was_down_before_does_not_end_the_wait_for_what_worked(of_broken, of_working, has_failed):
     findings = [Finding(container(), of_broken, "broken"), Finding(container(), of_working, "working")]
     assert judge.has_failed(findings, lambda finding: finding.text == "working") is has_failed
+
+
+def test_a_container_with_a_published_port_is_no_job():
+    shown = msgspec.to_builtins(container("exited")) | {"HostConfig": {"PortBindings": {"80/tcp": [{}]}}}
+    assert judge.of_container(msgspec.convert(shown, Container), 110, patient_until=0).verdict is FAILS
 
 
 def test_a_container_may_be_unhealthy_while_others_start():
@@ -144,6 +152,10 @@ def test_only_a_failure_that_may_be_due_to_an_absent_service_is_excused(site, ne
 @pytest.mark.parametrize(("runs_on", "undeployed"), [({}, {"app", "mailer"}), ({"app": ["h2"]}, set())])
 def test_a_stopped_service_of_a_deployed_host_is_absent_but_not_undeployed(runs_on, undeployed):
     placed = tuple(ApplicationService(name=name, hosts=("h2",)) for name in ("app", "mailer"))
+    placed += (
+        ApplicationService(name="seed", hosts=("h2",), mode=Mode.JOB),
+        ApplicationService(name="own", hosts=("h1", "h2")),
+    )
     cluster = ClusterFacts(host="h1", stored=msgspec.structs.replace(BLANK, services=placed), runs_on=runs_on)
     assert services.absent(cluster) == {"app", "mailer"} - runs_on.keys()
     assert services.undeployed(cluster) == undeployed
@@ -208,6 +220,18 @@ def test_labels_give_the_port_and_path_at_which_a_container_is_asked(labels, exp
 def test_a_service_rolls_unless_it_has_an_obstacle(settings, obstacle):
     own = project([container()], {"/shop/app.conf": TEXT}, api=ROLLS | settings)
     assert services.obstacle_to_rolling(own, "api", has_data=services.has_data(own, "api")) == obstacle
+
+
+def test_the_volume_of_an_image_is_data():
+    shown = msgspec.to_builtins(container())
+    shown["Mounts"] = [{"Type": "volume", "Name": "a" * 64, "Destination": "/data", "RW": True}]
+    assert services.has_data(project([msgspec.convert(shown, Container)], api={}), "api")
+
+
+@pytest.mark.parametrize(("image", "is_outdated"), [("image", False), ("former", True)])
+def test_a_container_of_another_image_is_outdated(image, is_outdated):
+    own = dataclasses.replace(project(api={}), images={"api": msgspec.convert({"Id": "image"}, Image)})
+    assert services.is_outdated(own, msgspec.structs.replace(container(), image=image)) is is_outdated
 
 
 def test_a_service_does_not_roll_under_a_sidecar():
@@ -294,6 +318,16 @@ def test_only_a_replaced_service_without_data_is_rolled_back():
     ]
     assert services.obstacle_to_rollback(has_data=True, has_former=True, is_to_blame=True) == "it has data"
     assert services.obstacle_to_rollback(has_data=False, has_former=True, is_to_blame=True) == ""
+    assert services.obstacle_to_rollback(has_data=False, has_former=False, is_to_blame=True)
+    assert services.obstacle_to_rollback(has_data=False, has_former=True, is_to_blame=False)
+    assert services.has_replaced([container("created", at=None, id="b")], [old], ["a"])
+
+
+@pytest.mark.parametrize(("age_s", "is_kept"), [(60, True), (7200, False)])
+def test_the_former_containers_of_an_interrupted_deployment_expire(tmp_path, age_s, is_kept):
+    notes = Notes(former={"api": [Former({})]}, written_at=time.time() - age_s)
+    (file := tmp_path / "shop.json").write_bytes(msgspec.json.encode(notes))
+    assert bool(Notes.read(file).former) is is_kept
 
 
 def test_a_mounted_file_has_changed_only_by_its_contents(tmp_path):
