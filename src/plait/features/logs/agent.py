@@ -15,6 +15,7 @@ from contextlib import aclosing
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from plait.agent.driver import Driver
 from plait.agent.part import Part
@@ -29,6 +30,7 @@ from plait.model.codec import decode
 from plait.model.engines.container_records import SENDS_LOGS
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.logs import DockerLogs, refusal_of
+from plait.net.http.unix_http import HttpError
 from plait.runtime.tasks import until_one_ends
 
 log = structlog.get_logger("plait.logs")
@@ -121,11 +123,18 @@ class LogSender:
         async with aclosing(portions):
             async with asyncio.timeout(CALLBACK_TIMEOUT_S):
                 shown = await self._docker.inspect(request.container)
-                await anext(portions)
-            check = None
-            if run := shown.failed_check:
-                check = FailedCheck(at=run.end, exit_code=run.exit_code, output=run.output[:_CHECK_LENGTH])
-            await channel.send(READY, msgspec.json.encode(OpenedLog(shown.config.tty, opened_ns, check)))
+                check = None
+                if run := shown.failed_check:
+                    output = run.output[:_CHECK_LENGTH]
+                    check = FailedCheck(at=run.end, exit_code=run.exit_code, output=output)
+                opened = OpenedLog(shown.config.tty, opened_ns, check)
+                try:
+                    await anext(portions)
+                except HttpError:
+                    if check:
+                        await channel.send(READY, msgspec.json.encode(replace(opened, is_refused=True)))
+                    raise
+            await channel.send(READY, msgspec.json.encode(opened))
             await until_one_ends(self._pass_on(portions, channel), channel.beat())
 
     async def _pass_on(self, portions: AsyncGenerator[bytes, None], channel: Channel) -> None:

@@ -169,13 +169,16 @@ class Reading:
             channel, ready = await self._open(source, position, has_stamps)
             with closing(channel):
                 opened = msgspec.json.decode(ready, type=OpenedLog)
-                await self._report(source.id, None)
+                if not opened.is_refused:
+                    await self._report(source.id, None)
+                elif source.id not in self._failures:  # A followed log is requested again and again.
+                    await self._emit_check(source, opened.failed_check)
                 decoder = LogDecoder(
                     is_tty=opened.is_tty, has_stamps=has_stamps, keeps_stamps=self._query.has_timestamps
                 )
                 is_whole, emit = False, partial(self._emit, source)
                 try:
-                    if self._query.follows:
+                    if self._query.follows and not opened.is_refused:
                         await until_one_ends(self._emit_check(source, opened.failed_check), _beat(channel))
                     await until_one_ends(_receive(channel, decoder, entry, emit), _beat(channel))
                     is_whole = True

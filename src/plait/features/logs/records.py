@@ -41,11 +41,15 @@ class LogRequest(CallbackRequest, frozen=True, kw_only=True, gc=False):
 
 
 class OpenedLog(msgspec.Struct, frozen=True):
-    """The payload of the agent's READY. `opened_ns`: the host's time just before it asked Docker."""
+    """The payload of the agent's READY. `opened_ns`: the host's time just before it asked Docker.
+
+    `is_refused`: Docker has refused the log, so only the END with its reason follows.
+    """
 
     is_tty: bool
     opened_ns: int
     failed_check: FailedCheck | None = None
+    is_refused: bool = False
 
 
 KINDS = (RecordKind(request_key.pattern, LOCAL),)

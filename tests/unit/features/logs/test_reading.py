@@ -112,6 +112,25 @@ async def test_a_failing_check_follows_its_log_or_precedes_a_followed_one(h1, st
         assert [(await anext(events))["type"] for _ in expected] == expected
 
 
+@pytest.mark.parametrize("follows", [False, True])
+async def test_a_failing_check_comes_once_if_docker_refuses_the_log(h1, start, monkeypatch, follows):
+    monkeypatch.setattr(reading, "FIRST_RETRY_S", 0.001)
+    (api := await h1.add("a", state="running", **API)).check("disk is full")
+    api.status, requests, commit = 501, [], h1.store.commit
+
+    def count(*call):
+        requests.extend(put for put in call[1] if isinstance(put, Put))
+        if len(requests) == 4:
+            api.status = 409
+        return commit(*call)
+
+    monkeypatch.setattr(h1.store, "commit", count)
+    events = await start("api", follows=follows)
+    check, failure, last = [await anext(events) for _ in range(3)]
+    assert (check["output"], "logging driver" in failure["detail"]) == ("disk is full", True)
+    assert "it was removed" in last["detail"] if follows else last["type"] == "end"
+
+
 @pytest.mark.parametrize(("state", "failing_streak"), [("running", 0), ("exited", 3)])
 async def test_a_check_that_passes_again_or_has_stopped_is_left_out(h1, start, state, failing_streak):
     (await h1.add("db", state=state)).check("old", failing_streak=failing_streak)
