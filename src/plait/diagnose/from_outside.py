@@ -37,7 +37,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.compose.applications import project_option
-from plait.model.entities import Network, Port
+from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.health import fault_kinds
 from plait.model.health.fault_kinds import START_HOST
 from plait.model.routing.external import AT_FLOATING, FloatingAddress, Publication
@@ -67,13 +67,14 @@ class Entering(msgspec.Struct):
     of an endpoint. `reason`: why it does not get in. `on_link`: the connection behind the host's own NAT,
     if it comes in by the host uplink. `condition`: what the outside must do, which Plait can't see.
     `last_hop`: the gateway of the external network, unless the client is on that network. `next_hop`: the
-    router's address to which the outside has to route it.
+    router's address to which the outside has to route it. `project`: that of the question.
     """
 
     client: str
     address: str
     protocol: Protocol
     number: int = 0
+    project: str = DEFAULT_PROJECT
     network: str = ""
     host: str = ""
     owner_text: str = ""
@@ -214,7 +215,9 @@ class _IngressCheck:
             return f"host {host!r} is not alive: {START_HOST}"
         if entering.protocol is Protocol.ICMP:
             return ""
-        remedy = f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'"
+        name = network.name if network.project == entering.project else f"{network.project}/{network.name}"
+        options = f"--network {name}{project_option(entering.project)}"
+        remedy = f"'plait publish PORT {entering.number}/{entering.protocol} {options}'"
         return await self._by_number(network, (None, host), at=f"host {host!r}", remedy=remedy)
 
     async def _by_host_uplink(self, uplink: Network, host: str) -> str:

@@ -39,7 +39,7 @@ from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.compose.applications import project_option
-from plait.model.entities import Network, Port
+from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.health.fault_kinds import START_HOST
 from plait.model.messages import first_of
 from plait.model.view.packet_path import FirstHop, PacketPath
@@ -345,10 +345,13 @@ class _FromInside(Tracing):
         return f"its answer does not come back: {why}"
 
 
-async def trace_in(store: Store, client: str, address: str, probe: Probe) -> TraceVerdict:
+async def trace_in(
+    store: Store, client: str, address: str, probe: Probe, *, project: str = DEFAULT_PROJECT
+) -> TraceVerdict:
     """Send `probe` from `client` outside to an address there. Raises Invalid, StoreError."""
     records = QuestionRecords(store)
-    entering = await enter(records, Entering(*outside_ends(client, address), probe.protocol, probe.number))
+    asked = Entering(*outside_ends(client, address), probe.protocol, probe.number, project)
+    entering = await enter(records, asked)
     await records.read_snat_addresses()
     return _FromOutside(records.stored, entering, probe).run()
 

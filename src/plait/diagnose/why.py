@@ -369,7 +369,7 @@ async def why_from_outside(
         entrance = await entrance_of(store, project, address, version=version, asked=wanted)
         address, protocol, number, closed = entrance
         question = replace(question, protocol=protocol, number=number)
-    asked = Entering(*outside_ends(client, address), question.protocol, question.number)
+    asked = Entering(*outside_ends(client, address), question.protocol, question.number, project)
     records = QuestionRecords(store)
 
     async def judge() -> WhyVerdict:

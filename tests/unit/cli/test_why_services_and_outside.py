@@ -454,6 +454,14 @@ def test_a_published_port_reaches_a_port_from_every_host(world) -> None:
     passes(world, "--from-outside", CLIENT, "203.0.113.101")
 
 
+@pytest.mark.parametrize("question", ["why 203.0.113.101:80", "trace 203.0.113.101 --tcp 80"])
+def test_the_remedy_for_an_unpublished_port_has_the_questions_project(world, question: str) -> None:
+    line = *question.split(), "--from-outside", CLIENT
+    assert "'plait publish PORT 80/tcp --network wan' publishes it" in world(*line).out
+    remedy = "'plait publish PORT 80/tcp --network default/wan --project blue'"
+    assert remedy in world(*line, "--project", "blue").out
+
+
 def test_a_published_port_at_one_host_is_at_no_other(world) -> None:
     world.ok("publish", "b", "8443", "--network", "wan", "--host", "h2")
     passes(world, "--from-outside", CLIENT, "203.0.113.102:8443")

@@ -86,7 +86,7 @@ async def trace(
         _check_live(probe, client)
     store, agrees, real = context.store, None, None
     if client is not None:
-        verdict = await trace_in(store, client, source, probe)
+        verdict = await trace_in(store, client, source, probe, project=context.project)
     else:
         knowledge = await knowledge_of_agent(context, target or "")
         verdict = await ask(store, context.project, source, target or "", probe, knowledge=knowledge)
