@@ -147,6 +147,34 @@ def test_backends_that_caddy_picks_and_new_counters_add_up() -> None:
     assert answers.percents == {NAME: 25}
 
 
+def samples(pattern: str, *failing: str) -> list[bool]:
+    """Return the phases of a site with TLS backends. Each character is a check's answer, 3 s apart."""
+    answers, history = SiteAnswers(failing), []
+    for number, answer in enumerate(pattern):
+        answers.sampled(NAME, 3 * number, is_good=answer == "+")
+        answers.count({}, {}, 3 * number, sampled={NAME})
+        history.append(answers.failing == (NAME,))
+    assert answers.percents == {}
+    return [is_failing for is_failing, _ in groupby(history)]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "phases"),
+    [
+        pytest.param("+" + "-" * 21 + "+", [False, True, False], id="a minute of errors"),
+        pytest.param(("+" + "-" * 19) * 5, [False], id="deployments"),
+        pytest.param("+--" * 50, [False], id="some replicas"),
+        pytest.param("-" * 100, [False], id="a path that has never worked"),
+    ],
+)
+def test_the_checks_of_a_tls_backend_replace_its_visitors(pattern: str, phases: list[bool]) -> None:
+    assert samples(pattern) == phases
+
+
+def test_the_failure_of_a_tls_backend_outlasts_the_agent() -> None:
+    assert samples("---+", NAME) == [True, False]
+
+
 async def site_with(*reports: dict, abilities: tuple[str, ...] = (SAFE_DEFAULTS,)) -> tuple[list, dict]:
     """Return the problems and the row of a site in the project `other`, with a proxy for each report."""
     store = MemoryStore()

@@ -3,12 +3,14 @@
 Rule 1: a site fails once it has given errors over `LASTS_S`, and nearly nothing else since the first.
 It takes many errors while the check passes, because a few may be those of one broken page.
 Rule 2: a failure does not end by a lack of visitors, or by a stray good answer such as robots.txt.
-Rule 3: a check never starts a failure. It ends one only if it has failed, too, because "/" may be static.
+Rule 3: a check starts no counted failure. It ends one only if it has failed, too, because "/" may be static.
 Rule 4: the shares change at most once in `LASTS_S`, or with a failure, which bounds the writes to the store.
+Rule 5: the kernel can't count within TLS, so there the checks replace the visitors. Their errors count only
+after a good answer, because a working site may always fail at "/".
 """
 
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from math import ceil, inf
 from typing import NamedTuple
@@ -57,6 +59,7 @@ class SiteAnswers:
     def __init__(self, failing: Iterable[str] = ()) -> None:
         self.percents: dict[str, int] = {}
         self._streaks = {name: _Streak(0.0, 0.0, check_fails=True, is_failure=True) for name in failing}
+        self._has_worked: set[str] = set()
         self._totals: Mapping[Target, Answers] | None = None
         self._recent = deque[tuple[float, str, Answers]]()
         self._shared: tuple[float, object] = -inf, None
@@ -75,11 +78,33 @@ class SiteAnswers:
                 del self._streaks[name]
             streak.check_fails = not is_good
 
-    def count(self, sites: Mapping[str, Route], totals: Mapping[Target, Answers], now: float) -> None:
+    def sampled(self, name: str, now: float, *, is_good: bool) -> None:
+        """Take the answer to a check of rule 5."""
+        if is_good:
+            self._has_worked.add(name)
+            self._streaks.pop(name, None)
+        elif name in self._has_worked:
+            self._judge(name, Answers(errors=1), now)
+
+    def needs_samples(self, name: str) -> bool:
+        """Whether a route of rule 5 has given errors, but too few for a failure."""
+        return name in self._has_worked and name in self._streaks and not self._streaks[name].is_failure
+
+    def count(
+        self,
+        sites: Mapping[str, Route],
+        totals: Mapping[Target, Answers],
+        now: float,
+        *,
+        sampled: Collection[str] = (),
+    ) -> None:
         """Take the kernel's counters, which may have begun anew. The first ones are only the baseline."""
+        self._has_worked.intersection_update(sampled)
         before, self._totals = totals if self._totals is None else self._totals, totals
         self._streaks = {
-            name: streak for name, streak in self._streaks.items() if name in sites and streak.lasts(now)
+            name: streak
+            for name, streak in self._streaks.items()
+            if (name in sites or name in sampled) and streak.lasts(now)
         }
         for name, route in sites.items():
             targets = (target for target in (route.target, *route.backends) if target in totals)

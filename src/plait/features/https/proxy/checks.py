@@ -2,6 +2,7 @@
 
 A check opens a connection by Caddy's own path, so it also meets the translations and the security groups.
 Only a new or failing route gets a request, or one whose visitors get errors: more would fill its log.
+A backend that speaks TLS always gets one, because its visitors' answers can't be counted.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import re
 import socket
 import ssl
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from time import monotonic
@@ -32,7 +33,7 @@ WORKING_S, DOUBTFUL_S, FAILING_S = 15.0, 1.0, 3.0
 """The pause after a check that has passed, after the first that has failed, and after further ones."""
 _TIMEOUT_S = 2.5
 _AT_ONCE = 64
-_GOOD = re.compile(rb"HTTP/1\.[01] [1-4]")
+_GOOD, _STATUS = re.compile(rb"HTTP/1\.[01] [1-4]"), re.compile(rb"HTTP/1\.[01] ([1-5])")
 
 
 class BackendChecks:
@@ -69,6 +70,8 @@ class BackendChecks:
         if self._probes.get(name) != probe:
             return
         pause_s = WORKING_S if fault is None else FAILING_S if name in self._failed else DOUBTFUL_S
+        if self.answers.needs_samples(name):
+            pause_s = min(pause_s, FAILING_S)
         self._due_at[name] = monotonic() + pause_s
         if (fault is None or name in self._failed) and (name, fault) not in self.results.items():
             self.results[name] = fault
@@ -95,13 +98,16 @@ class BackendChecks:
                     fault = BACKEND_NO_TLS(site=name, port=probe.port)
                     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-                    transport, _ = await loop.create_connection(
-                        asyncio.Protocol, sock=client.dup(), ssl=context, server_hostname=host
+                    secure = await asyncio.open_connection(
+                        sock=client.dup(), ssl=context, server_hostname=host
                     )
-                    transport.close()
+            if probe.protocol is BackendProtocol.HTTPS:
+                if status := _STATUS.match(await _ask(*secure, name) or b""):
+                    self.answers.sampled(name, monotonic(), is_good=status[1] != b"5")
+                return None
             if not asks:
                 return None
-            answer = await _ask(client, name)
+            answer = await _ask(*await asyncio.open_connection(sock=client.dup()), name)
             self.answers.checked(name, is_good=_GOOD.match(answer or b"") is not None)
             # Any status counts, and so does silence, because an application's first answer may be slow.
             if answer is None or (answer and b"HTTP/".startswith(answer[:5])):
@@ -110,14 +116,14 @@ class BackendChecks:
         return fault
 
 
-async def _ask(client: socket.socket, name: str) -> bytes | None:
+async def _ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, name: str) -> bytes | None:
     """Return the beginning of the answer to a request; None after a timeout."""
-    loop, (host, path) = asyncio.get_running_loop(), split_name(name)
+    host, path = split_name(name)
     head = f"HEAD {path}/ HTTP/1.1", f"Host: {host}", "User-Agent: plait-check", "Connection: close", "", ""
     try:
-        async with asyncio.timeout(_TIMEOUT_S):
-            await loop.sock_sendall(client, "\r\n".join(head).encode())
-            return await loop.sock_recv(client, 4096)
+        with closing(writer):
+            writer.write("\r\n".join(head).encode())
+            return await asyncio.wait_for(reader.read(4096), _TIMEOUT_S)
     except OSError as error:
         return None if isinstance(error, TimeoutError) else b""
 

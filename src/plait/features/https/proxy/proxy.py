@@ -319,7 +319,10 @@ class Proxy:
         }
         if monotonic() - self._counted_at >= COUNT_S or sites.keys() - self._checks.answers.percents.keys():
             read = partial(namespaces.inside, self._namespace, namespace.answers)
-            self._checks.answers.count(sites, await to_its_end(read), monotonic())
+            tls = {
+                name for name, route in plan.sites.items() if route.options.backend is BackendProtocol.HTTPS
+            }
+            self._checks.answers.count(sites, await to_its_end(read), monotonic(), sampled=tls)
             self._counted_at = monotonic()
 
     def _refused(self) -> dict[str, Fault]:
