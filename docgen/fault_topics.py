@@ -128,7 +128,7 @@ MEANINGS = {
     "certificate-expires": "the certificate that you have supplied for a site expires soon, or has expired",
     "certificate-failed": "the proxy could not obtain or renew the certificate of a site",
     "certificate-rate-limited": "the CA refuses a certificate for a site, because its rate limit is reached",
-    "container-failing": "a container outside of Compose keeps restarting, or a hook or a job has failed",
+    "container-failing": "a container outside of Compose is in a crash loop, or a hook or a job has failed",
     "device-damaged": "the port of a laptop or phone is missing, or has lost its interface or address",
     "disk": "the agent can't write its state to the disk",
     "fast-path-off": "the fast path could not start, so the userspace datapath handles each packet",

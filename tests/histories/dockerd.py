@@ -262,12 +262,12 @@ class Dockerd:
             container.state, container.started_at = "running", datetime.now(UTC).isoformat()
             self.emit("container", "start", container.id, name=container.name)
 
-    async def stop(self, container, *, remove=False):
+    async def stop(self, container, *, remove=False, **attributes):
         async with container.lock:
             if container.state == "running":
                 container.state = "exited"
                 await self._delete_all(container)
-                self.emit("container", "die", container.id)
+                self.emit("container", "die", container.id, **attributes)
             if remove and self.containers.pop(container.id, None):
                 self.emit("container", "destroy", container.id)
 

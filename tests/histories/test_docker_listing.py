@@ -13,15 +13,19 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.agent.report import containers as reporting
+from plait.diagnose.containers import container_problems
 from plait.docker.containers.failures import STABLE_S
+from plait.docker.containers.task_loops import TASK_NAME
 from plait.frontends.attachment_spec import AttachmentSpec
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.labels import SWARM_SERVICE, ContainerSettings
 from plait.intent import PortSpec
 from plait.intent.cluster.containers import read_containers
+from plait.model.codec import encode
 from plait.model.engines.container_records import ContainerRecord
+from plait.model.entities import SAFE_DEFAULTS, Health, LiveHost
 from plait.store import keys
-from plait.store.api import Delete, StoreDenied
+from plait.store.api import Delete, Put, StoreDenied
 from plait.store.reads import read_below
 
 BRIDGE = ("bridge",)
@@ -201,6 +205,32 @@ def test_a_crash_loop_with_changing_exit_codes_writes_at_a_bounded_rate(labels):
             assert not (await listed(host))["web"].is_failing
 
     loop()
+
+
+@on_host
+async def test_crashing_tasks_of_a_swarm_are_one_problem_until_they_stop_crashing(host, docker):
+    async def problems():
+        return [problem.text for problem in container_problems(await read_containers(host.intent.store))]
+
+    live = LiveHost(name="h1", vtep="192.0.2.1", abilities=(SAFE_DEFAULTS,))
+    await host.intent.store.commit([], [Put(keys.health("h1"), encode(Health(host="h1")))])
+    await host.intent.store.commit([], [Put(keys.host("h1"), encode(live))])
+    clock, history = asyncio.get_running_loop().time, []
+    offset = time.time() - clock()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: clock() + offset)
+        for number in range(5):
+            labels = {SWARM_SERVICE: "web", TASK_NAME: (name := f"web.1.task{number}")}
+            await start(docker, task := docker.create(name, labels, ("back",)))
+            task.finished_at = datetime.fromtimestamp(time.time(), UTC).isoformat()
+            await docker.stop(task, exitCode="9", **labels)
+            await asyncio.sleep(WITHIN_S)
+            history.append(await problems())
+        assert list(map(len, history)) == [0, 0, 1, 1, 1]
+        assert history[-1][0].startswith("its tasks keep crashing on h1 (exit code 9, at ")
+        assert "'plait logs web.1.task4@h1" in history[-1][0]
+        await asyncio.sleep(STABLE_S)
+        assert await problems() == []
 
 
 @on_host

@@ -90,16 +90,24 @@ class ContainerReports:
 
 
 def container_problems(containers: Containers) -> list[Problem]:
-    """Return the problems of the failing containers that belong to no service. A job's runs share one."""
+    """Return the problems of the failing containers outside of Compose's services.
+
+    A job's runs share one, and so do the tasks of a swarm's service.
+    """
     if not all_upgraded(state.live for state in containers.hosts.values() if state.live):
         return []
     problems = {}
     for record in sorted(filter(lambda one: one.is_failing, containers.records), key=lambda one: one.since):
         if record.project and containers.is_current(record) and (record.is_one_off or not record.application):
-            name = f"{record.application}/{record.service}" if record.application else record.name
+            name, which = record.name, "it"
+            fails = "keeps restarting" if runs(record) else "has failed"
+            if record.application:
+                name, which = f"{record.application}/{record.service}", f"its hook or job {record.name!r}"
+            elif record.service:
+                name, which, fails = record.service, "its tasks", "keep crashing"
             fault = fault_kinds.CONTAINER_FAILING(
-                which=f"its hook or job {record.name!r}" if record.application else "it",
-                fails="keeps restarting" if runs(record) else "has failed",
+                which=which,
+                fails=fails,
                 reason=dated(record.last_end) if record.last_end or runs(record) else "it can't start",
                 container=shlex.quote(record.name),
                 host=record.host,

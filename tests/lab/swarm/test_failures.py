@@ -61,6 +61,19 @@ def _assert_recovered(swarm: Swarm) -> None:
     assert_well(swarm)
 
 
+def test_crashing_tasks_are_a_problem_until_an_update_fixes_them(swarm: Swarm) -> None:
+    docker, options = swarm.manager.docker, ("--detach", "--no-resolve-image")
+    settings = "--name=mailer", "--network=s_front", "--restart-delay=1s", "--constraint=node.hostname==h2"
+    docker("service", "create", *options, *settings, IMAGE, "sh", "-c", "exit 9")
+    try:
+        text = "its tasks keep crashing on h2 (exit code 9, at "
+        swarm.wait(lambda: any(text in each for each in problems(swarm)), "the loop is a problem")
+        docker("service", "update", *options, "--args=sh -c 'sleep 999'", "mailer")
+        assert_well(swarm)
+    finally:
+        docker("service", "rm", "mailer")
+
+
 def test_a_rolling_update_and_a_drain_lose_no_request(swarm: Swarm) -> None:
     docker = swarm.manager.docker
     options = ("--name=shop", "--network=s_front", "--replicas=3", "--update-order=start-first", *CHECKED)

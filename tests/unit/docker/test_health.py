@@ -21,6 +21,7 @@ from plait.docker.containers.failures import (
 )
 from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.last_ends import LastEnds
+from plait.docker.containers.task_loops import TASK_NAME
 from plait.frontends.engines.identity import Identity
 from plait.model.services import Readiness
 from plait.net.docker.containers import Container
@@ -450,3 +451,26 @@ def test_a_failed_job_is_a_problem_until_a_run_of_that_job_succeeds() -> None:
     host.start_agent()
     host.sees(failed)
     assert not host.health.failing
+
+
+@pytest.mark.parametrize(
+    ("ends", "every_s", "expected"),
+    [
+        pytest.param("1:die:9 1:die:9 1:die:9", 6, {"2"}, id="a loop"),
+        pytest.param("1:die:9 1:die:9 1:die:9", 500, {"2"}, id="a slow loop"),
+        pytest.param("1:die:9 1:die:9 1:die:9", 700, set(), id="rare crashes"),
+        pytest.param("1:die:9 2:die:9 3:die:9 1:die:9", 1, set(), id="replicas that fail together"),
+        pytest.param("1:kill:143 1:kill:137 1:kill:1", 6, set(), id="updates and scaling"),
+        pytest.param("1:die:0 1:die:0 1:die:0", 6, set(), id="a job"),
+        pytest.param("1:die:9 1:die:9 1:die:0 1:die:9", 6, set(), id="a job that is tried again"),
+    ],
+)
+async def test_the_crashes_of_a_swarms_slot_are_a_loop(monkeypatch, ends, every_s, expected) -> None:
+    health = Host().health
+    for number, (slot, action, code) in enumerate(end.split(":") for end in ends.split()):
+        at, id, labels = (number + 1) * every_s, str(number), {TASK_NAME: f"web.{slot}.task{number}"}
+        monkeypatch.setattr("time.time", lambda at=at: at)
+        for step in dict.fromkeys((action, "die")):
+            health.note_event(id, event(step, at, exitCode=code, **labels))
+        health.note(id, alone("exited", id=id, policy="no", labels=labels, ExitCode=int(code)), "default")
+    assert health.failing == expected

@@ -9,6 +9,7 @@ guests          containers in the network namespace of another one
 expected_starts containers that are created: the host claims addresses for them
 last_ends       how each container has last ended, which Docker forgets at its restart
 failures        the rule by which a container is a problem
+task_loops      crash loops of a swarm's tasks
 health          the host's report of those problems, and of its services' states
 listing         the records that `plait ps` lists
 roster          containers until they are removed: their groups, addresses and services

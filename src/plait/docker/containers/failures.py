@@ -87,7 +87,7 @@ class Observed(NamedTuple):
     @property
     def stable_at(self) -> float:
         """The time at which its present run ends a crash loop."""
-        return self.container.state.started_at_s + min(STREAK_S, max(STABLE_S, 2 * self.ran_s))
+        return self.container.state.started_at_s + stable_after_s(self.ran_s)
 
     @property
     def start_due_at(self) -> float:
@@ -108,6 +108,11 @@ class Observed(NamedTuple):
         if self.streak < RESTARTS or not state.running:
             return False
         return state.status == "restarting" or now < self.stable_at
+
+
+def stable_after_s(last_run_s: float) -> float:
+    """Return the time without a crash that ends a loop, by rule 2."""
+    return min(STREAK_S, max(STABLE_S, 2 * last_run_s))
 
 
 def observed(before: Observed | None, container: Container, end: End | None = None) -> Observed:

@@ -24,6 +24,7 @@ from plait.docker.containers.failures import (
     state_of,
 )
 from plait.docker.containers.last_ends import LastEnds
+from plait.docker.containers.task_loops import TaskLoops
 from plait.model.compose.applications import Application
 from plait.model.entities import ServiceReport
 from plait.net.docker.containers import ComposeOrigin, Container, is_job_run
@@ -41,6 +42,7 @@ class ApplicationHealth:
     def __init__(self, records: ReplicaRecords, faults: Faults) -> None:
         self._records, self._faults = records, faults
         self.ends = LastEnds(records)
+        self._loops = TaskLoops()
         self.failing: set[str] = set()
         self.on_verdict: Callable[[str], None] = lambda id: None
         """Gets the id of each container that enters or leaves `failing`."""
@@ -106,6 +108,7 @@ class ApplicationHealth:
         """Take an event of a container. Its inspection has to follow."""
         events, at = self._events.get(id, Events()), event.time_ns / 1e9 or time.time()
         self.ends.note_event(id, event, int(at))
+        self._loops.note_event(id, event, at)
         match event.action:
             case "start":
                 self._events[id] = replace(events, is_interrupted=False)
@@ -142,7 +145,8 @@ class ApplicationHealth:
         name = "" if container is None else container.origin.project
         if container is None:
             self.ends.forget(id)
-        elif not name and project and (is_task or container.restarts):
+            self._loops.forget(id)
+        elif not name and project and (is_task or container.restarts or id in self._loops.ends_at):
             name = _ALONE + id
         if (former := self._names.get(id, name)) != name:
             del self._names[id], self._seen[former][id], self._projects[id]
@@ -194,7 +198,7 @@ class ApplicationHealth:
             judged = one._replace(events=self._events.get(id))
             if origin.project and (project := self._project_of(id)):
                 by_service.setdefault((project, origin.service), []).append(judged)
-            elif not origin.project and fails_alone(judged, now):
+            elif not origin.project and (fails_alone(judged, now) or now < self._loops.ends_at.get(id, 0)):
                 failing.add(id)
         problems, self._services[name] = [], []
         for (project, service), replicas in by_service.items():
@@ -219,6 +223,7 @@ class ApplicationHealth:
             self._mark(id, is_failing=id in failing)
         deadlines = [one.stable_at if one.is_looping(now) else one.start_due_at for one in seen]
         deadlines += (one.stop_due_at for one in seen)
+        deadlines += (self._loops.ends_at.get(id, 0) for id in self._seen[name])
         if name in self._timers:
             self._timers.pop(name).cancel()
         if ends := [deadline for deadline in deadlines if deadline > now]:
