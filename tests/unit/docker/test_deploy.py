@@ -222,6 +222,26 @@ def test_a_service_rolls_unless_it_has_an_obstacle(settings, obstacle):
     assert services.obstacle_to_rolling(own, "api", has_data=services.has_data(own, "api")) == obstacle
 
 
+@pytest.mark.parametrize(
+    ("of_image", "in_files", "rolls"),
+    [
+        (None, None, False),
+        (None, {"interval": "1s"}, False),
+        ({"Test": ["CMD", "true"]}, None, True),
+        ({"Test": ["CMD", "true"]}, {"interval": "1s"}, True),
+        ({"Test": ["CMD", "true"]}, {"disable": True}, False),
+        ({"Test": ["NONE"]}, None, False),
+    ],
+)
+def test_the_health_check_of_the_new_release_counts(of_image, in_files, rolls):
+    image = msgspec.convert({"Id": "image", "Config": {"Healthcheck": of_image}}, Image)
+    own = project([container(health="healthy")], api=ROLLS | {"healthcheck": in_files})
+    own = dataclasses.replace(own, images={"api": image})
+    assert services.obstacle_to_rolling(own, "api", has_data=False) == (
+        "" if rolls else "has no health check"
+    )
+
+
 def test_the_volume_of_an_image_is_data():
     shown = msgspec.to_builtins(container())
     shown["Mounts"] = [{"Type": "volume", "Name": "a" * 64, "Destination": "/data", "RW": True}]

@@ -93,10 +93,12 @@ def is_outdated(project: Project, container: Container) -> bool:
 def obstacle_to_rolling(project: Project, name: str, *, has_data: bool) -> str:
     """Return why a service can't have a rolling update; "" if it can."""
     config, own = project.config, project.containers_of([name])
-    service, check = config.services[name], config.services[name].healthcheck
-    has_check = any(container.state.health for container in own)  # Its image may have one.
-    if isinstance(check, dict):
-        has_check = not (check.get("disable") or check.get("test") == ["NONE"])
+    service, image = config.services[name], project.images.get(name)
+    check = service.healthcheck if isinstance(service.healthcheck, dict) else {}
+    of_image = (image.config.healthcheck if image and image.config else None) or {}
+    has_check = (check.get("test") or of_image.get("Test") or ["NONE"]) != ["NONE"] and not check.get(
+        "disable"
+    )
     fixed = {"ipv4_address", "ipv6_address", "mac_address"}
     is_tied = shared_with(service) or any(name in shared_with(other) for other in config.services.values())
     reasons = {
