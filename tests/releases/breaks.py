@@ -27,6 +27,10 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Name a Compose `provider` on each host of its dependents": (),
     "Give a host to each of Compose's `jobs` that has a schedule or data": (),
     "Run `plait.cluster.upgrade` before the next `plait.cluster.deploy`": (),
+    "Allow for `--project NAME` in a script that matches a remedy's text": (
+        'requests: POST /api/v1/projects/tour/functions {"name": "fun", "members": ["db-1:db-2"]}: '
+        "[1].members[0].reason ",
+    ),
     "Swap a host's services by `--remove` and then `--add`": (),
     "Run `docker compose up -d` after `plait docker move --undo`": (),
     "Create Docker networks without IPv6 on a host that boots with `ipv6.disable=1`": (),

@@ -24,7 +24,7 @@ from plait.store.api import Reader
 from plait.store.reads import read_all, readable
 
 
-class EndRow(TypedDict):
+class LastEndRow(TypedDict):
     """The end of a container's last run. `reason`: the other facts in words, like "out of memory"."""
 
     at: str | None
@@ -54,7 +54,7 @@ class ContainerRow(TypedDict):
     health: str | None
     exit_code: int | None
     is_failing: bool
-    last_end: EndRow | None
+    last_end: LastEndRow | None
     restarts: int
     restart_policy: str | None
     image: str | None
@@ -102,7 +102,7 @@ def is_failing(record: ContainerRecord) -> bool:
     return record.is_failing or record.health == "unhealthy"
 
 
-def _end_row(end: End) -> EndRow:
+def _end_row(end: End) -> LastEndRow:
     return {
         "at": utc_text(end.at),
         "reason": str(end),

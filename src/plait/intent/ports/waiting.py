@@ -32,7 +32,7 @@ async def wait_ports_up(
         if port.host is None:
             raise NotUp(
                 f"port {port.name!r} is on no host",
-                f"'plait port set {port.name} --host HOST' puts it on one",
+                f"'plait port set {port.name} --host HOST{project_option(port.project)}' puts it on one",
             )
         if not port.enabled:
             command = f"plait port set {port.name} --enabled{project_option(port.project)}"
