@@ -5,7 +5,7 @@ import time
 
 from plait.docker.compose.client import Config
 from plait.model.compose.applications import DataContents
-from plait.net.disk.folders import REMOTE_TYPES, contents_at
+from plait.net.disk.folders import REMOTE_TYPES, contents_at, is_special
 from plait.net.docker import dockerd
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.objects import Volume
@@ -23,7 +23,9 @@ async def read_contents(config: Config, location: str, engine: DockerEngine) -> 
         return DataContents(read_at=time.time(), is_remote=True)
     if given.get("type") == "tmpfs":
         return DataContents(read_at=time.time())
-    return contents_at(host_path(volume))
+    if is_special(path := host_path(volume)):  # Docker mounts a disk only while a container uses it.
+        return DataContents(read_at=time.time(), files=1, is_partial=True)
+    return contents_at(path)
 
 
 def host_path(volume: Volume) -> str:

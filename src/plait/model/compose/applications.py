@@ -96,6 +96,8 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     def __str__(self) -> str:
         if not self.files:
             return "remote storage" if self.is_remote else "no files"
+        if self.is_partial and not (self.size_bytes or self.changed_at):
+            return "files that can't be read"
         date = datetime.fromtimestamp(min(max(self.changed_at, 0), _LAST_DATE_S), UTC)
         size = f"{self.size_bytes:,} bytes in {self.files:,} file{'' if self.files == 1 else 's'}"
         return f"{'at least ' if self.is_partial else ''}{size}, changed {date:%Y-%m-%d %H:%M:%S} UTC"

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, World, config_of, mounting, refused
+from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, World, config_of, hosts, mounting, refused
 
 from plait.docker.compose.client import Volume
 from plait.docker.compose.contents import read_contents
@@ -139,6 +139,24 @@ async def test_only_files_are_content(tmp_path):
         "a.db",
     ]
     assert [name for name in bound if bound[name].is_empty] == ["checkout"]
+
+
+async def test_a_volume_on_a_device_is_data_that_cannot_be_compared(tmp_path):
+    os.mkfifo(tmp_path / "sdb1")
+
+    async def docker(method, target):
+        options = {"type": "ext4", "device": f"{tmp_path}/sdb1"}
+        yield json.dumps({"Driver": "local", "Mountpoint": str(tmp_path), "Options": options}).encode()
+
+    disk = await read_contents(config_of(), "orders", DockerEngine(docker))
+    h1, h2 = hosts({"orders": disk}, db=mounting("orders:/data"))
+    h1.move("db", choice=Choice.REMOVE)
+    with refused("is empty here.*on h1 files that can't be read"):
+        h2.plan("db")
+    h2.disk["orders"] = disk
+    with refused("can't be compared"):
+        h2.plan("db")
+    assert "start db" in h2.move("db", has_copied=True)
 
 
 @pytest.mark.parametrize("size_bytes", [10, 17 << 20])
