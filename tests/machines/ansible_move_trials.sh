@@ -59,7 +59,7 @@ the_ledger_is_deployed() {
     build: db
     restart: always
     environment: {POSTGRES_USER: ledger, POSTGRES_PASSWORD: Secret-of-ledger}
-    volumes: ["rows:/var/lib/postgresql/data", "./files:/files", "./key.bin:/key", "bound:/bound", "outer:/outer"]
+    volumes: ["rows:/var/lib/postgresql/data", "./files:/files", "./key.bin:/key", "bound:/bound", "outer:/outer", "memory:/memory"]
   viewer: {image: nginx, restart: always, stop_signal: SIGKILL, volumes: ["./files:/files:ro"]}
   writer:
     image: shop-base
@@ -72,6 +72,7 @@ the_ledger_is_deployed() {
     volumes: ["./writer.py:/writer.py:ro", "/var/tmp/ledger:/notes"]
 volumes:
   rows: {}
+  memory: {driver_opts: {type: tmpfs, device: tmpfs}}
   bound: {driver_opts: {type: none, o: bind, device: /srv/bound}}
   outer: {external: true}' >"$ledger/compose.yaml"
     printf '%s\n' 'FROM postgres:15' 'STOPSIGNAL SIGINT' "COPY rows.sql /docker-entrypoint-initdb.d/" "COPY rows.sql /$run" >"$ledger/db/Dockerfile"
@@ -132,6 +133,10 @@ a_wrong_move_stops_nothing() {
     keeps_running play_ledger 2
     has_said '/srv/ledger/files on h2 has only 10.5 MB free'
     on h2 <<<'umount /srv/ledger/files'
+    on h1 <<<'docker run -d --name stranger -v outer:/outer nginx'
+    keeps_running play_ledger 2
+    has_said "the container stranger would go on writing to the former '/outer' of db"
+    on h1 <<<'docker rm -f stranger'
 }
 
 descendants() { # $1: a process

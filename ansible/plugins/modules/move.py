@@ -5,6 +5,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,7 @@ class Steps:
 
     def __init__(self, module: AnsibleModule) -> None:
         self.module, self.services, self.mounts = module, module.params["services"], module.params["mounts"]
-        self.folder = Path(module.params["path"]).expanduser()
-        self.secrets = env_files.Secrets([host.text_of(self.folder / ".env")])
+        self.name, self.folder = module.params["name"], Path(module.params["path"]).expanduser()
 
     def take(self, step: str) -> dict[str, Any]:
         if step in _MOVES:
@@ -31,25 +31,25 @@ class Steps:
             return self.look() if step == "stop" else {}
         return getattr(self, step)() or {}
 
+    def masked(self, text: str) -> str:
+        """A failed start prints the service's log."""
+        secrets = env_files.Secrets([host.text_of(self.folder / ".env")])
+        with suppress(ValueError):
+            secrets.add_project(self.name, self._config()["services"])
+        return "\n".join(secrets.masked(text).splitlines()[-_LAST_LINES:])
+
     def look(self) -> dict[str, Any]:
         """`starts`: when the services' containers have last started. `down_s`: since a move's stop."""
         rows, containers = self._rows(), self._containers("--all")
-        own = [c for c in containers if self._is_own(c["Config"]["Labels"] or {})]
+        own = [c for c in containers if self._service_of(c) in self.services]
         starts = [c["State"]["StartedAt"] for c in own if not c["State"]["StartedAt"].startswith("0001")]
         left = [time.time() - row["left_at"] for row in rows if row["left_at"]]
         mounts = [self._described(row, containers) for row in rows]
         return {"mounts": mounts, "starts": starts, "down_s": max(left, default=None)}
 
-    def assume(self) -> dict[str, Any]:
-        """Return the free space for the source's mounts."""
-        blank = {"digest": "", "type": "", "is_in_use": False}
-        places = ("" if mount["volume"] else mount["host_path"] for mount in self.mounts)
-        return {"mounts": [m | blank | self._space(at) for m, at in zip(self.mounts, places, strict=True)]}
-
     def prepare(self) -> dict[str, Any]:
         """Get the images, and create the volumes as Compose would. Its `create` would fill them."""
-        config = json.loads(self._compose("config", "--format=json"))
-        self.secrets.add_project(config["name"], config["services"])
+        config = self._config()
         services = {name: one for name, one in config["services"].items() if "provider" not in one}
         images = {name: one.get("image", f"{config['name']}-{name}") for name, one in services.items()}
         needed = {images[name]: name for name in self.services if name in images}
@@ -65,12 +65,13 @@ class Steps:
                 continue
             if volume.get("external"):
                 raise ValueError(f"the external volume {volume['name']!r} is missing: create it there")
-            labels = {"com.docker.compose.project": config["name"], "com.docker.compose.volume": key}
+            driver, given = volume.get("driver", "local"), volume.get("driver_opts", {})
+            if driver != "local" or ("type" in given and "bind" not in given.get("o", "")):
+                continue  # It gets no copy, and its options may have a password, which `ps` would show.
+            labels = {"com.docker.compose.project": self.name, "com.docker.compose.volume": key}
             options = [f"--label={k}={v}" for k, v in (volume.get("labels", {}) | labels).items()]
-            options += (f"--opt={k}={v}".replace("$$", "$") for k, v in volume.get("driver_opts", {}).items())
-            self._run(
-                "docker", "volume", "create", "-d", volume.get("driver", "local"), *options, volume["name"]
-            )
+            options += (f"--opt={k}={v}".replace("$$", "$") for k, v in given.items())
+            self._run("docker", "volume", "create", *options, volume["name"])
         self.mounts = rows
         self.discard()
         return self.look()
@@ -100,6 +101,8 @@ class Steps:
 
     def install(self) -> None:
         for mount, path in self._unused():
+            # After a power cut, a file can have its size and date, which the guard compares, but no content.
+            self._run("sync", "--file-system", str(data_folders.incoming(path, mount["origin"]["type"])))
             data_folders.install(path, mount["origin"]["type"])
             self._run("sync", "--file-system", str(path))
 
@@ -107,37 +110,39 @@ class Steps:
         """Another run may have finished the move since the look."""
         containers = self._containers()
         for mount in self.mounts:
-            if self._is_in_use(mount, containers):
+            if self._users(mount, containers):
                 raise ValueError(f"a container uses {mount['source']} now: run this again")
             yield mount, Path(mount["host_path"])
 
     def _described(self, row: dict[str, Any], containers: list[dict[str, Any]]) -> dict[str, Any]:
         if not row["host_path"] or row["kind"] == "no-data" or row["is_remote"]:
-            return row | {"type": ""}
+            return row | {"type": "", "is_in_use": False}
         path = Path(row["host_path"]).resolve()
         row |= data_folders.facts(path) if row["kind"] == "data" else {"type": ""}
-        row |= {"host_path": str(path), **self._space(str(path))}
+        row |= {"host_path": str(path), **data_folders.space(path)}
         is_systems = self.folder.resolve().is_relative_to(path) or (
             data_folders.entries(path) and host.output_of(self.module, "dpkg-query", "--search", str(path))
         )
-        return row | {"is_in_use": bool(is_systems) or self._is_in_use(row, containers)}
+        users = self._users(row, containers)
+        writers = [c["Name"].lstrip("/") for c, writes in users if writes and not self._service_of(c)]
+        return row | {"is_in_use": bool(is_systems or users), "foreign_writers": writers}
 
     @staticmethod
-    def _is_in_use(mount: Mapping[str, Any], containers: list[dict[str, Any]]) -> bool:
-        used = (one for c in containers if c["State"]["Running"] for one in c["Mounts"] if one["Source"])
-        return any(
-            one.get("Name") == mount["source"]
+    def _users(mount: Mapping[str, Any], containers: list[dict[str, Any]]) -> list[tuple[Any, bool]]:
+        """Return the running containers that mount it or a part of it, and whether each may write."""
+        used = ((c, one) for c in containers if c["State"]["Running"] for one in c["Mounts"] if one["Source"])
+        return [
+            (container, one["RW"])
+            for container, one in used
+            if one.get("Name") == mount["source"]
             or Path(one["Source"]).resolve().is_relative_to(mount["host_path"])
-            for one in used
-        )
+        ]
 
-    def _is_own(self, labels: Mapping[str, str]) -> bool:
-        project, service = (labels.get(f"com.docker.compose.{key}") for key in ("project", "service"))
-        return project == self.module.params["name"] and service in self.services
-
-    def _space(self, folder: str) -> dict[str, Any]:
-        folder = folder or self._run("docker", "info", "--format={{.DockerRootDir}}/volumes").strip()
-        return data_folders.space(Path(folder).resolve())
+    def _service_of(self, container: Mapping[str, Any]) -> str:
+        """Return "" for a container outside of the project."""
+        labels = container["Config"]["Labels"] or {}
+        is_own = labels.get("com.docker.compose.project") == self.name
+        return labels.get("com.docker.compose.service", "") if is_own else ""
 
     def _rows(self) -> list[dict[str, Any]]:
         named = (f"--measure={service}" for service in self.services)
@@ -147,6 +152,9 @@ class Steps:
         ids = self._run("docker", "ps", "--quiet", *options).split()
         # It fails for a container that has just ended, and still prints the others.
         return json.loads(self.module.run_command(["docker", "inspect", *ids])[1]) if ids else []
+
+    def _config(self) -> dict[str, Any]:
+        return json.loads(self._compose("config", "--format=json"))
 
     def _compose(self, *arguments: str) -> str:
         has_plugin = host.output_of(self.module, "docker", "compose", "version")
@@ -164,8 +172,7 @@ class Steps:
             errors="replace",
         )
         if status:
-            lines = self.secrets.masked(output + errors).splitlines()
-            raise ValueError("\n".join(lines[-_LAST_LINES:]))
+            raise ValueError(output + errors)
         return output
 
 
@@ -175,10 +182,11 @@ def main() -> None:
     module = host.start(texts | lists)
     # The step of a playbook that was killed may still run.
     fcntl.flock(os.open(_LOCK, os.O_CREAT, 0o600), fcntl.LOCK_EX)
+    steps = Steps(module)
     try:
-        module.exit_json(**Steps(module).take(module.params["step"]))
+        module.exit_json(**steps.take(module.params["step"]))
     except (ValueError, OSError) as error:
-        module.fail_json(msg=str(error))
+        module.fail_json(msg=steps.masked(str(error)))
 
 
 if __name__ == "__main__":

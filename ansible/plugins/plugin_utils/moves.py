@@ -8,7 +8,7 @@ Rule 4: a failed move goes back, unless a service may have started on the target
 
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Any, Protocol
@@ -92,13 +92,18 @@ def _needs_copy(old: Mount, new: Mount | None, target: str) -> bool:
         if old["files"] or old["is_remote"]:
             raise MoveError(f"the files name no volume for {what}: name one, which gets its data; {label}")
         return False
-    if old["is_remote"] or new["is_remote"] or "device" in (old["type"], new["type"]):
-        raise MoveError(f"{what} is on a device or on remote storage: {_BY_HAND}")
+    is_placeless = old["type"] and not new["host_path"]
+    if is_placeless or old["is_remote"] or new["is_remote"] or "device" in (old["type"], new["type"]):
+        raise MoveError(f"{what} is on a device, in memory or on remote storage: {_BY_HAND}")
     is_taken = new["is_in_use"] or target in new["data_on"]
     is_equal = old["digest"] == new["digest"] != "" and (is_taken or old["owners"] == new["owners"])
     if is_taken and not is_equal:
         raise MoveError(f"{target} uses {new['source']} itself: give {what} a place of its own; {label}")
-    return bool(old["type"]) and not is_equal
+    if not old["type"] or is_equal:
+        return False
+    if writers := ", ".join(old["foreign_writers"]):  # The guard sees only the project's services.
+        raise MoveError(f"the container {writers} would go on writing to the former {what}: stop it; {label}")
+    return True
 
 
 def copies(on_source: Sequence[Mount], on_target: Sequence[Mount], target: str) -> list[Mount]:
@@ -127,30 +132,26 @@ def _size(size_bytes: int) -> str:
     return f"{size_bytes / 1e6:,.1f} MB"
 
 
-def _listed(due: Sequence[Mount]) -> str:
-    origins = [mount["origin"] for mount in due]
-    sizes = (f"{old['source'] or old['path']} ({_size(old['used_bytes'])})" for old in origins)
+def _listed(mounts: Iterable[Mount]) -> str:
+    sizes = (f"{one['source'] or one['path']} ({_size(one['used_bytes'])})" for one in mounts)
     return ", ".join(sizes) or "no files"
 
 
 def rehearse(services: Sequence[str], source: Host, target: Host) -> str:
-    """Return what a move would do. The target lacks the new files, so it assumes the source's mounts."""
+    """Return what a move would do. The target lacks the new files, so it is not asked."""
     source.take("check", services)
-    named = [mount for mount in source.take("look", services)["mounts"] if mount["source"]]
-    due = copies(named, target.take("assume", services, named)["mounts"], target.name)
-    return f"would move {', '.join(services)} from {source.name} to {target.name}, with {_listed(due)}"
+    data = (one for one in source.take("look", services)["mounts"] if one["type"])
+    return f"would move {', '.join(services)} from {source.name} to {target.name}, with {_listed(data)}"
 
 
 def carry_out(services: Sequence[str], source: Host, target: Host, warn: Callable[[str], None]) -> str:
     """Return the report of a move; "" if an earlier run has finished it meanwhile. Raises MoveError."""
     names, before = ", ".join(services), target.take("prepare", services)
     seen = source.take("look", services)
-    if all(mount["data_on"] == [target.name] for mount in seen["mounts"] if mount["data_on"]):
+    if {host for mount in seen["mounts"] for host in mount["data_on"]} == {target.name}:
         return ""
-    stopped_at, may_have_started = (
-        None if seen["down_s"] is None else time.monotonic() - seen["down_s"],
-        False,
-    )
+    stopped_at = None if seen["down_s"] is None else time.monotonic() - seen["down_s"]
+    may_have_started = False
     try:
         source.take("check", services)
         copies(seen["mounts"], before["mounts"], target.name)
@@ -168,9 +169,10 @@ def carry_out(services: Sequence[str], source: Host, target: Host, warn: Callabl
             raise MoveError(f"{error}\nNothing has stopped on {source.name}.") from None
         state = _go_back(services, source, target, before, may_have_started=may_have_started)
         raise MoveError("\n".join((str(error), *state))) from None
+    kept = _listed(mount["origin"] for mount in due)
     return (
         f"moved {names} from {source.name} to {target.name}, with a downtime of "
-        f"{time.monotonic() - stopped_at:.0f} s; {source.name} keeps its former copy of {_listed(due)}"
+        f"{time.monotonic() - stopped_at:.0f} s; {source.name} keeps its former copy of {kept}"
     )
 
 

@@ -12,6 +12,7 @@ READY = "plait-ready"
 """A command prints this line first. Before it, a login may print anything, and sudo may ask."""
 _SILENCE_S = 120
 _POLLS_PER_S = 10
+_SSH_FAILED = 255
 
 
 @contextmanager
@@ -34,7 +35,9 @@ def started(command: Sequence[bytes | str], become: Any) -> Iterator[subprocess.
             yield process
             process.stdin.close()
             if status := process.wait(_SILENCE_S):
-                raise OSError(f"exit status {status}")
+                raise OSError(
+                    "the connection has ended" if status == _SSH_FAILED else f"exit status {status}"
+                )
         except (OSError, subprocess.TimeoutExpired) as error:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(1)  # Its reason may still be on the way.
