@@ -192,7 +192,7 @@ def test_an_error_without_an_agent_has_its_way_out(served, member):
         ("POST", "networks", {}, 400, "'name' is missing", "add it"),
         ("POST", "networks", [], 400, "can't be read", "one JSON object"),
         ("POST", "networks", {"name": "a", "subnet": []}, 400, "no field 'subnet'", "'subnets'"),
-        ("POST", "networks", {"name": "a", "mtu": "big"}, 400, "'mtu' can't be \"big\"", "int"),
+        ("POST", "networks", {"name": "a", "mtu": "big"}, 400, "'mtu' can't be \"big\"", "whole number"),
         ("POST", "networks", {"name": "a", "mtu": 5}, 422, "5", "576"),
         ("POST", "networks", {"name": "a" * MAX_BODY_BYTES}, 413, "16 MiB", "in parts"),
     ],

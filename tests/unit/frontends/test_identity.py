@@ -19,6 +19,8 @@ from plait.model.engines import traefik
 from plait.store.memory import MemoryStore
 
 NOTICE, TRUST, REFUSE = ImageLabels
+ONLY_IN_FILES = {"plait.no-data", "plait.rolling", "plait.migration"}
+"""Commands read these labels in the Compose files, so an image's have no effect."""
 
 
 def compose(**given: str) -> dict[str, str]:
@@ -46,7 +48,7 @@ def test_no_spelling_of_an_image_s_label_gains_anything_unnoticed(policy: ImageL
         member = identified_member("one", identity, {})
         asks = member.settings != ContainerSettings(of_image=identity.of_image)
         reported = [str(notice) for notice in notices(identity.of_image, policy)]
-        is_right = labels.is_ours(name) and name != "plait.no-data"
+        is_right = labels.is_ours(name) and name not in ONLY_IN_FILES
         assert identity.is_refused == (policy is REFUSE and is_right)
         assert bool(reported) == (policy is NOTICE and is_right)
         assert all("'evil:1'" in text and repr(name) in text for text in reported)
@@ -60,7 +62,7 @@ def test_each_label_of_a_seeded_container_has_one_author() -> None:
     for _ in range(300):
         own, of_image = ({name: chance.choice("ab") for name in chance.sample(labels.ALL, 3)} for _ in "12")
         expected = {name for name, value in of_image.items() if own.get(name, value) == value}
-        expected.discard("plait.no-data")
+        expected -= ONLY_IN_FILES
         identity = identify(shown(own, of_image), NOTICE)
         assert ({given.label for given in identity.of_image}, identity.labels) == (expected, of_image | own)
         assert identify(shown(own, of_image), REFUSE).is_refused == bool(expected)

@@ -172,13 +172,13 @@ CHANGE_NO_PROJECT = (
     *("api token", "cluster", "controller", "gossip keys", "host add", "host rotate-key", "store", "proxy"),
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "logs", "metrics"),
     "podman",
-    "docker swarm",
+    *("docker swarm", "docker mounts"),
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
     *("host confine", "bgp", "notify", "problem", "maintenance"),
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),
-    *("docker adopt", "docker move", "port plug", "port unplug", "http release"),
+    *("docker adopt", "docker move", "docker deploy", "port plug", "port unplug", "http release"),
 )
 """The first two leave nothing behind. A file adds the device, and the store has moved and plugged ports.
 Only agents hold names for stopped containers, and no file has those."""
