@@ -8,9 +8,15 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
+import click
+
 R = TypeVar("R")
 
 _ENDS = (signal.SIGTERM, signal.SIGHUP)
+
+
+class Interrupted(click.ClickException):
+    exit_code = 130
 
 
 def listen() -> None:

@@ -157,7 +157,8 @@ def test_each_ordinary_release_passes_and_leaves_nothing_to_do(h1):
     h1.deploy(DOCKER_BUILDKIT="0")
     assert runs(h1) == before
     h1.compose("up", "-d")
-    assert runs(h1) == before
+    jobs = {"notes-seed-1": "", "notes-migrate-1": ""}  # Each `up` runs them, and does not wait for them.
+    assert runs(h1) | jobs == before | jobs
     assert visits(h1) == {"v1", "v2", "v3", "v4"}
 
 
@@ -212,6 +213,46 @@ def test_a_first_deployment_starts_all_hosts_and_judges_them_afterwards(folders)
     for folder in folders:
         assert "warning" not in folder.deploy("--verify-only")
     assert get(h1) == "v1"
+
+
+def behind_nginx(version="v1", **variables):
+    backend = api(version, **variables) | {"labels": {"plait.service": "api:80"}}
+    return {"web": nginx(depends_on=["api"]), "api": backend}
+
+
+@slow
+def test_a_site_on_another_host_is_guarded_from_a_bad_backend_and_follows_a_good_one(folders):
+    h1, h2 = folders
+    for folder in folders:
+        folder.write({"nginx.conf": PROXY})
+        write(folder, behind_nginx())
+    assert "while no other host runs api" in h1.deploy("web")
+    h2.deploy("api")
+    h1.deploy()
+    write(h2, behind_nginx("bad", STATUS="500"))
+    assert "answers 500 for api:80" in h2.deploy(code=1)
+    assert get(h1) == "v1"
+    write(h2, behind_nginx("v2"))
+    assert "may still use the former address of api: run 'plait docker deploy' on host" in h2.deploy()
+    before = runs(h1)
+    assert "reload notes-web-1" in h1.deploy()
+    assert (get(h1), runs(h1)) == ("v2", before)
+
+
+@slow
+def test_a_release_that_breaks_a_site_is_rolled_back_after_an_interruption(folders):
+    h1, unlabelled = folders[0], {"labels": {}}
+    h1.write({"nginx.conf": PROXY})
+    write(h1, behind_nginx() | {"api": api() | unlabelled})
+    h1.deploy()
+    write(h1, behind_nginx() | {"api": api("bad", STATUS="500") | unlabelled})
+    with h1.start("plait", "docker", "deploy") as process:
+        assert any(line.startswith("wait for") for line in process.stdout)
+        process.send_signal(signal.SIGINT)
+        assert "may be serving: run the command again" in process.stdout.read()
+    output = h1.deploy(code=1)
+    assert "the last lines of notes-api-1:\n  serving bad\n" in output
+    assert ("service api is rolled back, and runs" in output, get(h1)) == (True, "v1")
 
 
 @slow

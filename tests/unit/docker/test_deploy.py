@@ -161,6 +161,13 @@ def test_a_stopped_service_of_a_deployed_host_is_absent_but_not_undeployed(runs_
     assert services.undeployed(cluster) == undeployed
 
 
+@pytest.mark.parametrize(("hosts", "absent"), [(("h1",), {"api"}), ((), set())])
+def test_a_service_that_is_not_placed_is_absent_once_another_one_is_placed(hosts, absent):
+    placed = (ApplicationService(name="api"), ApplicationService(name="web", hosts=hosts))
+    cluster = ClusterFacts(host="h1", stored=msgspec.structs.replace(BLANK, services=placed))
+    assert (services.absent(cluster), services.undeployed(cluster)) == (absent, set())
+
+
 @pytest.mark.parametrize(("address", "asked"), [("10.0.0.2", "10.0.0.2"), ("", "127.0.0.1")])
 def test_a_container_in_the_hosts_network_is_asked_on_loopback(address, asked):
     shown = msgspec.to_builtins(container())
@@ -345,9 +352,9 @@ def test_only_a_replaced_service_without_data_is_rolled_back():
 
 @pytest.mark.parametrize(("age_s", "is_kept"), [(60, True), (7200, False)])
 def test_the_former_containers_of_an_interrupted_deployment_expire(tmp_path, age_s, is_kept):
-    notes = Notes(former={"api": [Former({})]}, written_at=time.time() - age_s)
+    notes = Notes(former={"api": [Former({})]}, answered={("web", "a")}, written_at=time.time() - age_s)
     (file := tmp_path / "shop.json").write_bytes(msgspec.json.encode(notes))
-    assert bool(Notes.read(file).former) is is_kept
+    assert bool(Notes.read(file).former) is bool(Notes.read(file).answered) is is_kept
 
 
 def test_a_mounted_file_has_changed_only_by_its_contents(tmp_path):

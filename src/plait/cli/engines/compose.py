@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from plait.cli.commands import local_command, refuse_given
+from plait.cli.interrupts import Interrupted
 from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.operations.results import Columns, Result, Table
@@ -141,7 +142,8 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
     no data, ports or container_name. A service without data is also restarted for a changed mounted file.
 
     Then each container must be healthy and run for 5 seconds, or be a job that has ended well, and no site
-    may answer with a 5xx. Otherwise the services without data are rolled back, and the exit status is 1.
+    on this host may answer with a 5xx. Otherwise the services without data are rolled back, and the exit
+    status is 1.
 
     For another user than root, the command runs itself by sudo, with that user's variables and logins.
     """
@@ -172,7 +174,11 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
             state = os.environ.get("PLAIT_STATE_DIR") or session.in_file("state_dir", str)[0]
             notes = Path(state or "/var/lib/plait", "deployments", f"{project.config.name}.json")
             watcher = Watcher(project.as_recorded_in(plan.placed or cluster.stored, host), clients, cluster)
-            deploying.deploy(watcher, plan, notes, verifies=not no_verify)
+            try:
+                deploying.deploy(watcher, plan, notes, verifies=not no_verify)
+            except KeyboardInterrupt:
+                problem = "interrupted, so a version that is not judged may be serving"
+                raise Interrupted(f"{problem}: run the command again") from None
             _send(session, mover.outcome(plan, cluster))
 
 

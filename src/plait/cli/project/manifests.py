@@ -8,6 +8,7 @@ import click
 
 from plait.api.protocol import Output
 from plait.cli.commands import OperationCommand, local_command
+from plait.cli.interrupts import Interrupted
 from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.intent import Intent
@@ -26,10 +27,6 @@ class Validation(TypedDict):
     objects: int
     warnings: list[str]
     expectations: NotRequired[list[Expectation]]
-
-
-class Interrupted(click.ClickException):
-    exit_code = 130
 
 
 class _Apply(OperationCommand):

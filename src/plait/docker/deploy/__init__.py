@@ -10,4 +10,5 @@ services       which services are replaced in which way, and which are rolled ba
 judge          the one rule by which a deployment has worked
 watching       applies that rule until it has a verdict
 sites          asks the containers of a site
+backends       the services behind the sites
 """

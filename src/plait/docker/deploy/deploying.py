@@ -64,6 +64,12 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     get_images(watcher, {*plan.chosen, *here.intersection((*migrations, *config.jobs))})
     rollout = _begin(watcher, plan, notes, asks=verifies)
     changed = mounted_files.changes(watcher.project, rollout.before, notes.runs, with_data=rollout.with_data)
+    if verifies:
+        stateless = rollout.untouched(rollout.counts.keys() - rollout.with_data)
+        watcher.note_backends(
+            c for c in stateless if c.id in changed or services.is_outdated(watcher.project, c)
+        )
+    notes.answered = {(name, site) for name, site in watcher.worked if site}
     notes.write(file)
     lasting, failure = "mounted files", None
     try:
@@ -83,6 +89,7 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
         failure = error
         roll_back(rollout, notes.former, error.findings if isinstance(error, Failure) else ())
         watcher.say(f"{lasting} stay new")
+    rollout.name_unasked_sites()
     behind = {c.id: changed[c.id] for c in rollout.untouched(rollout.counts) if c.id in changed}
     runs = mounted_files.runs(
         watcher.project, rollout.counts, notes.runs, behind, with_data=rollout.with_data
@@ -97,6 +104,7 @@ def _begin(watcher: Watcher, plan: Plan, notes: Notes, *, asks: bool) -> Rollout
     config = watcher.project.config
     names = services.in_order(config, {*plan.chosen} - config.jobs)
     working = watcher.note_what_works(names, asks=asks)
+    watcher.worked |= notes.answered
     project = watcher.project
     with_data = {name for name in names if services.has_data(project, name)}
     counts = {}

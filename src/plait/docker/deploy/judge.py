@@ -6,6 +6,7 @@ Rule 2: a container may crash or be unhealthy while others start. It fails only 
 patience had ended, because Docker waits up to a minute before a restart (moby, restartmanager.go).
 Rule 3: a container of a site must answer, and not with a 5xx. A 503 with `Retry-After` is maintenance.
 Rule 4: what has not worked before, and needs a service that does not run on its host yet, can't be judged.
+Rule 5: a service behind a site is held to rule 3 only at the ports where the replaced container has met it.
 """
 
 import re
@@ -21,7 +22,7 @@ STEADY_S = 5
 PATIENCE_S = 35
 """For a database's start, or for the next health check at Docker's default interval."""
 _FROM_A_PROXY = (0, 502, 503, 504)
-_HOST_NAME = re.compile(r"(?:(?<=//)|(?<![\w/.-]))[\w-]+")
+HOST_NAME = re.compile(r"(?:(?<=//)|(?<![\w/.-]))[\w-]+")
 """The `app` of `http://app` and `app.plait.internal`, but not that of a traceback's `/app/main.py`."""
 
 
@@ -35,12 +36,13 @@ class Verdict(Enum):
 
 
 class Finding(NamedTuple):
-    """A container that is not known to work. `site`: the name for which it was asked."""
+    """A container that is not known to work. `site`: the name for which it was asked, with its `status`."""
 
     container: Container
     verdict: Verdict
     text: str
     site: str = ""
+    status: int | None = None
 
     def __str__(self) -> str:
         return f"container {self.container.name} {self.text}"
@@ -59,9 +61,13 @@ class Answer(NamedTuple):
         return 0 < (self.status or 0) < 500
 
 
-def is_balanced(labels: Mapping[str, str]) -> bool:
+def has_site(labels: Mapping[str, str]) -> bool:
     has_traefik = any(map(is_traefiks, labels)) and (option(labels, "enable") or "").lower() != "false"
-    return has_traefik or not labels.keys().isdisjoint((SERVICE, *OF_FEATURES))
+    return has_traefik or not labels.keys().isdisjoint(OF_FEATURES)
+
+
+def is_balanced(labels: Mapping[str, str]) -> bool:
+    return SERVICE in labels or has_site(labels)
 
 
 def of_container(
@@ -101,7 +107,14 @@ def of_answer(container: Container, answer: Answer, waited_s: float, *, patience
     if answer.status is None or (answer.status == 503 and answer.has_retry_after):
         return Finding(container, Verdict.UNKNOWN, text, answer.site)
     limit_s = PATIENCE_S if patience_s and answer.status in _FROM_A_PROXY else patience_s
-    return Finding(container, Verdict.FALTERS if waited_s < limit_s else Verdict.FAILS, text, answer.site)
+    verdict = Verdict.FALTERS if waited_s < limit_s else Verdict.FAILS
+    return Finding(container, verdict, text, answer.site, answer.status)
+
+
+def may_be_stale(finding: Finding, *, is_regression: bool) -> bool:
+    """Whether a site may remember a former address. `is_regression`: it worked before a replacement."""
+    is_failing = bool(finding.site) and finding.verdict is not Verdict.UNKNOWN
+    return is_failing and (is_regression or finding.status in (0, 502, 504))
 
 
 def has_failed(findings: Collection[Finding], has_worked: Callable[[Finding], bool]) -> bool:
@@ -113,7 +126,7 @@ def has_failed(findings: Collection[Finding], has_worked: Callable[[Finding], bo
 
 def excused(finding: Finding, absent: Collection[str], *, needs: Collection[str], log: str) -> Finding:
     """Apply rule 4 to what has not worked before. `depends_on` is often incomplete, so a `log` counts."""
-    awaited = [name for name in absent if name in needs or name in _HOST_NAME.findall(log)]
+    awaited = [name for name in absent if name in needs or name in HOST_NAME.findall(log)]
     if not awaited or finding.verdict is Verdict.UNKNOWN:
         return finding
     text = f"{finding.text}, while no other host runs {', '.join(sorted(awaited))}"

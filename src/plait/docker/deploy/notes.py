@@ -96,13 +96,15 @@ class Run(msgspec.Struct, frozen=True):
 class Notes(msgspec.Struct):
     """`replicas`: those in the last files. `former`: from a deployment that has not ended.
 
-    `counts`: the numbers of containers that a deployment has not reached yet.
+    `counts`: the numbers of containers that a deployment has not reached yet. `answered`: the services
+    and their sites that worked before the deployment that has not ended.
     """
 
     replicas: dict[str, int] = {}
     runs: dict[str, Run] = {}
     former: dict[str, list[Former]] = {}
     counts: dict[str, int] = {}
+    answered: set[tuple[str, str]] = set()
     written_at: float = 0
 
     @classmethod
@@ -111,7 +113,7 @@ class Notes(msgspec.Struct):
         with suppress(msgspec.DecodeError):
             notes = formats.decode(cls, read_secret(file) or b"", file)
             if time.time() > notes.written_at + _UNFINISHED_S:
-                notes.former = {}
+                notes.former, notes.answered = {}, set()
             return notes
         return cls()
 

@@ -23,6 +23,9 @@ def roll_back(
         own, kept = watcher.inspect([name]), former.get(name, ())
         has_replaced = services.has_replaced(own, [each.container for each in kept], old)
         if has_replaced:
+            if any(finding.site for finding in findings):  # The cause may be behind the site.
+                known = {each.container.id for each in kept} | {each.container.id for each in findings}
+                watcher.say_last_lines(container for container in own if container.id not in known)
             why = services.obstacle_to_rollback(
                 has_data=name in rollout.with_data, has_former=bool(kept), is_to_blame=is_to_blame
             )

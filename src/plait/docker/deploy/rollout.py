@@ -4,12 +4,13 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 from plait.docker.compose import steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import services_of
-from plait.docker.deploy import services
-from plait.docker.deploy.judge import PATIENCE_S, STEADY_S, Verdict
+from plait.docker.deploy import backends, judge, services
+from plait.docker.deploy.judge import PATIENCE_S, STEADY_S, Finding, Verdict
 from plait.docker.deploy.watching import Failure, Watcher
 from plait.model.checks import Invalid
 from plait.net.docker.containers import Container
@@ -96,26 +97,59 @@ class Rollout:
         self.reload_nginx()
 
     def verify(self, names: Collection[str]) -> None:
-        """Judge some services. A site that fails only since another service was replaced gets one restart."""
+        """Judge some services."""
         watcher = self.watcher
         with_data = [container.id for container in watcher.inspect(self.with_data) if container.has_process]
         is_settled = watcher.worked and with_data == [c.id for c in self.untouched(self.with_data)]
         patience_s = STEADY_S if is_settled else PATIENCE_S
         if self.successors():
             watcher.verify(names, patience_s=patience_s, asks=False)
-            found = watcher.findings(self.untouched(names), asks=True)
-            stale = {f.container.id: f.container for f in found if f.site and watcher.has_worked(f)}
-            self.restart(stale.values(), "in case it remembers a former address")
-        watcher.verify(names, patience_s=patience_s, asks=True)
+        watcher.verify(names, patience_s=patience_s, asks=True, fix=partial(self._refresh, set()))
+
+    def _refresh(self, done: set[str], finding: Finding) -> bool:
+        """Reload or restart a failing site once, because a service on any host may have a new address."""
+        container, why = finding.container, "in case it remembers a former address"
+        if not finding.site or container.id in done:
+            return False
+        is_regression = self.watcher.has_worked(finding) and bool(self.successors())
+        if not judge.may_be_stale(finding, is_regression=is_regression):
+            return False
+        done.add(container.id)
+        if self._reload(container):
+            self.watcher.say(f"reload {container.name} {why}")
+            return True
+        # An nginx that refuses a reload may lack an upstream, without which it would not start again.
+        is_safe = finding.status and not (_is_nginx(container) or container.origin.service in self.with_data)
+        is_old = any(container.id == other.id for other in self.untouched([container.origin.service]))
+        if restarts := is_old and bool(is_regression or is_safe):
+            self.restart([container], why)
+        return restarts
+
+    def name_unasked_sites(self) -> None:
+        """Report the sites that the replaced services may have broken, and that this deployment can't ask."""
+        watcher, new = self.watcher, self.successors()
+        now = watcher.project.own
+        moved = {name for name in services_of(new) if _addresses(self.before, name) - _addresses(now, name)}
+        for front, host in backends.unasked(watcher.project, watcher.cluster, self.counts) if new else ():
+            if names := ", ".join(backends.remembered(watcher.project, front, moved)):
+                problem = f"the nginx of service {front!r} may still use the former address of {names}"
+                watcher.clients.caller.warn(f"{problem}: run 'plait docker deploy' on host {host!r} now")
+            else:
+                watcher.say(f"not judged: the sites of {front} on {host}")
 
     def reload_nginx(self) -> None:
         """nginx resolves the names in its configuration only when it reads that. A reload loses nothing."""
         last_start = max((container.state.started_at_s for container in self.successors()), default=0)
         for container in self.watcher.project.containers_of(self.counts):
-            is_nginx = "nginx" in (container.path.rpartition("/")[2], *(container.args or ()))
-            if is_nginx and container.has_process and container.state.started_at_s < last_start:
-                with suppress(Invalid):  # The judge sees the result.
-                    self.watcher.docker.run("exec", container.id, "nginx", "-s", "reload")
+            if container.has_process and container.state.started_at_s < last_start:
+                self._reload(container)
+
+    def _reload(self, container: Container) -> bool:
+        if _is_nginx(container):
+            with suppress(Invalid):  # The judge sees the result.
+                self.watcher.docker.run("exec", container.id, "nginx", "-s", "reload")
+                return True
+        return False
 
     def restart(self, containers: Collection[Container], why: str) -> None:
         for container in containers:
@@ -126,3 +160,11 @@ class Rollout:
         if ids := [container.id for container in containers]:
             self.watcher.docker.run("stop", *ids)
             self.watcher.docker.run("rm", *ids)
+
+
+def _is_nginx(container: Container) -> bool:
+    return "nginx" in (container.path.rpartition("/")[2], *(container.args or ()))
+
+
+def _addresses(containers: Collection[Container], name: str) -> set[str]:
+    return {end.address or end.address_v6 for c in containers if c.origin.service == name for end in c.joined}

@@ -64,15 +64,16 @@ def restarted_with(config: Config, names: Collection[str]) -> set[str]:
 
 
 def absent(cluster: ClusterFacts) -> set[str]:
-    """Return the servers that belong only to other hosts, and run on none."""
-    servers = (s for s in cluster.stored.services if s.mode is Mode.SERVER and s.hosts)
+    """Return the servers that this host has left to others, placed or not, and that run on none."""
+    servers = (s for s in cluster.stored.services if s.mode is Mode.SERVER and cluster.stored.hosts)
     return {s.name for s in servers if cluster.host not in s.hosts and not cluster.live_hosts(s.name)}
 
 
 def undeployed(cluster: ClusterFacts) -> set[str]:
     """Return the `absent` servers whose hosts run nothing of the project."""
     deployed = set[str]().union(*cluster.runs_on.values())
-    return absent(cluster) & {s.name for s in cluster.stored.services if deployed.isdisjoint(s.hosts)}
+    placed = (service for service in cluster.stored.services if service.hosts)
+    return absent(cluster) & {service.name for service in placed if deployed.isdisjoint(service.hosts)}
 
 
 def has_data(project: Project, name: str) -> bool:

@@ -3,7 +3,7 @@
 import http.client
 import re
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from functools import cache, partial
 from urllib.parse import quote
@@ -46,8 +46,9 @@ def address_of(container: Container) -> str:
     return next(filter(None, (end.address or end.address_v6 for end in container.joined)), "127.0.0.1")
 
 
-def answers(container: Container) -> Iterator[Answer]:
-    for site in sites_of(container):
+def answers(container: Container, ports: Iterable[Site] = ()) -> Iterator[Answer]:
+    """`ports` are asked if it has no site."""
+    for site in [*sites_of(container)] or ports:
         if site.protocol not in ("http", "https"):
             yield Answer(site.name, None, f"it speaks {site.protocol}")
             continue

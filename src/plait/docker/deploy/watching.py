@@ -2,14 +2,14 @@
 
 import os
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from plait.docker.compose.client import Compose
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.reading import Clients
-from plait.docker.deploy import judge, services, sites
+from plait.docker.deploy import backends, judge, services, sites
 from plait.docker.deploy.judge import Finding, Verdict
 from plait.model.checks import Invalid
 from plait.net.docker.containers import Container
@@ -65,6 +65,17 @@ class Watcher:
                 self.worked.update((name, site) for site in ("", *good))
         return working
 
+    def note_backends(self, containers: Iterable[Container]) -> None:
+        """Note the ports at which some containers answer, if a site uses them."""
+        used = set[str]().union(*(backends.used_by(self.project, f) for f in backends.fronts(self.project)))
+        for container in containers:
+            if (name := container.origin.service) in used and not any(sites.sites_of(container)):
+                for answer in sites.answers(container, backends.ports_of(container)):
+                    if answer.is_good:
+                        self.worked.add((name, answer.site))
+                    elif (name, answer.site) not in self.worked:
+                        self.say(f"not judged: {answer.site}, which had no good HTTP answer before")
+
     def has_worked(self, finding: Finding) -> bool:
         return (finding.container.origin.service, finding.site) in self.worked
 
@@ -79,13 +90,15 @@ class Watcher:
         now, absent = time.time(), services.absent(self.cluster)
         patient_until = now - waited_s + patience_s
         for container in containers:
-            served_s = self.served_s.get(container.origin.service, 0)
+            name = container.origin.service
+            served_s = self.served_s.get(name, 0)
             found = [judge.of_container(container, now, patient_until=patient_until, served_s=served_s)]
-            answers = sites.answers(container) if asks and _is_up(container) else ()
+            ports = (port for port in backends.ports_of(container) if (name, port.name) in self.worked)
+            answers = sites.answers(container, ports) if asks and _is_up(container) else ()
             found += (judge.of_answer(container, one, waited_s, patience_s=patience_s) for one in answers)
             for finding in filter(None, found):
                 if absent and not self.has_worked(finding):
-                    needs = services.needs(self.project.config, [container.origin.service])
+                    needs = services.needs(self.project.config, [name])
                     if finding.site:  # Its log may not name its backend.
                         needs |= services.undeployed(self.cluster)
                     log = "" if finding.verdict is Verdict.STARTS else self._last_lines(container)
@@ -93,9 +106,18 @@ class Watcher:
                 yield finding
 
     def verify(
-        self, names: Collection[str], *, patience_s: float, asks: bool, but: Collection[str] = ()
+        self,
+        names: Collection[str],
+        *,
+        patience_s: float,
+        asks: bool,
+        but: Collection[str] = (),
+        fix: Callable[[Finding], bool] = lambda _: False,
     ) -> None:
-        """Wait until the containers of some services work, `but` for those with these ids. Raises Failure."""
+        """Wait until the containers of some services work, `but` for those with these ids. Raises Failure.
+
+        `fix` returns whether it has done something about a finding, after which the wait begins again.
+        """
         began, waiting = time.monotonic(), False
         while True:
             containers = [container for container in self.inspect(names) if container.id not in but]
@@ -104,7 +126,9 @@ class Watcher:
             found = list(
                 self.findings(containers, time.monotonic() - began, patience_s=patience_s, asks=asks)
             )
-            if judge.has_failed(found, self.has_worked):
+            if any(map(fix, found)):
+                began = time.monotonic()
+            elif judge.has_failed(found, self.has_worked):
                 raise self.failure([f for f in found if f.verdict in (Verdict.FALTERS, Verdict.FAILS)])
             if not (open := [f.container.name for f in found if f.verdict is not Verdict.UNKNOWN]):
                 break
@@ -116,15 +140,19 @@ class Watcher:
             self.clients.caller.warn(f"not judged: {finding}")
 
     def failure(self, findings: Collection[Finding], problem: str = "") -> Failure:
-        """Print the containers' last lines, because a CI job keeps only this, and return the error."""
-        for container in {finding.container.id: finding.container for finding in findings}.values():
+        """Print the containers' last lines, and return the error."""
+        self.say_last_lines({finding.container.id: finding.container for finding in findings}.values())
+        failure = Failure("; ".join(filter(None, (problem, *map(str, findings)))))
+        failure.findings = findings
+        return failure
+
+    def say_last_lines(self, containers: Iterable[Container]) -> None:
+        """A CI job keeps only these, and a rollback removes the containers."""
+        for container in containers:
             lines = self._last_lines(container).splitlines()
             self.say(f"the last lines of {container.name}:{'' if lines else ' none'}")
             for line in lines:
                 self.say(f"  {line}")
-        failure = Failure("; ".join(filter(None, (problem, *map(str, findings)))))
-        failure.findings = findings
-        return failure
 
     def say(self, line: str) -> None:
         self.clients.caller.remark(line.expandtabs())

@@ -1,0 +1,175 @@
+"""A deployment's dealings with the sites and the services behind them, on a model of Docker."""
+
+import dataclasses
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from tests.unit.docker.compose.world import BLANK, NETWORK, Instance, mounting
+from tests.unit.docker.test_deploy import project
+
+from plait.docker.compose.facts import ClusterFacts
+from plait.docker.deploy import backends, deploying, sites
+from plait.docker.deploy.judge import Answer, Finding, Verdict
+from plait.docker.deploy.notes import Notes
+from plait.docker.deploy.rollback import roll_back
+from plait.docker.deploy.rollout import Rollout
+from plait.docker.deploy.watching import Failure, Watcher
+from plait.net.docker.containers import Container
+
+WEB = {"labels": {"plait.http": "a.example:80"}, "depends_on": {"api": {}}, "image": "nginx"}
+API = {"labels": {"plait.service": "api:80:8000"}}
+
+
+def container(service, number=1, *, settings=API, program="app"):
+    shown = msgspec.to_builtins(Instance(service, number, "", "always", "running").inspected())
+    shown["Config"]["Labels"] |= settings["labels"]
+    shown["State"]["StartedAt"] = "2020-01-01T00:00:00Z"
+    shown["NetworkSettings"]["Networks"][NETWORK]["IPAddress"] = f"10.0.{len(service)}.{number}"
+    shown["NetworkSettings"]["SandboxKey"] = shown["Id"]
+    return msgspec.convert(shown | {"Path": program, "Mounts": []}, Container)
+
+
+@dataclasses.dataclass
+class Host:
+    """`statuses`: the answers by container name. A reload or a restart `cures` a container."""
+
+    containers: list
+    statuses: dict
+    cures: bool = True
+    commands: list = dataclasses.field(default_factory=list)
+    output: list = dataclasses.field(default_factory=list)
+
+    def run(self, command, name, *_):
+        self.commands.append((command, name))
+        if self.cures:
+            self.statuses[name] = 200
+
+    def lines(self, *arguments):
+        return [f"log of {arguments[-1]}"]
+
+
+@pytest.fixture
+def begin(monkeypatch):
+    """Return a function that begins a deployment of all services on a host."""
+
+    def begin(host, *, runs_on=None, with_data=(), **services):
+        def inside(name, get):
+            return Answer(get.args[0].name, host.statuses[name])
+
+        monkeypatch.setattr(sites, "daemon", lambda: SimpleNamespace(path_of=str))
+        monkeypatch.setattr(sites.namespaces, "inside", inside)
+        monkeypatch.setattr(Watcher, "docker", host)
+        monkeypatch.setattr("time.sleep", lambda _: None)
+        caller = SimpleNamespace(
+            remark=host.output.append, warn=lambda t: host.output.append(f"warning: {t}")
+        )
+        clients = SimpleNamespace(caller=caller, docker=lambda _: [*host.containers])
+        cluster = ClusterFacts(host="h1", stored=BLANK, runs_on=runs_on or {})
+        watcher = Watcher(project(**{"web": WEB, "api": API} | services), clients, cluster)
+        counts = {each.origin.service: 1 for each in host.containers}
+        watcher.note_what_works(counts, asks=True)
+        return Rollout(watcher, counts, [*host.containers], with_data, False)
+
+    return begin
+
+
+@pytest.mark.parametrize(
+    ("web", "old", "new", "fails"),
+    [
+        (WEB, 200, 500, True),
+        (WEB, 404, 0, True),
+        (WEB, 200, 404, False),
+        (WEB, 500, 500, False),
+        (WEB, 0, 0, False),
+        (WEB | {"depends_on": {}}, 200, 500, False),
+    ],
+)
+def test_a_new_container_behind_a_site_is_held_to_the_answer_of_the_old_one(begin, web, old, new, fails):
+    host = Host([container("api")], {"shop-api-1": old, "shop-api-2": new})
+    watcher = begin(host, web=web).watcher
+    watcher.note_backends(host.containers)
+    assert any("not judged: api:80" in line for line in host.output) is (old in (0, 500))
+    assert bool([*watcher.findings([container("api", 2)], asks=True)]) is fails
+
+
+def test_no_request_goes_to_a_databases_port():
+    one = container("api", settings={"labels": {"plait.service": "api:80:81,53/udp,5432,7000:6379"}})
+    assert [(site.name, site.port) for site in backends.ports_of(one)] == [("api:80", 81)]
+
+
+@pytest.mark.parametrize(
+    ("text", "used", "remembered"),
+    [
+        ("upstream a { server api:80; }", {"api", "db"}, ["api"]),
+        ("proxy_pass http://shop.plait.internal;", {"api", "db"}, []),
+        ("resolver 127.0.0.11; set $a api;", {"api", "db"}, []),
+        ("root /srv/api;", set(), []),
+    ],
+)
+@pytest.mark.parametrize("mounted", ["", "/site.conf"])
+def test_a_site_uses_the_services_that_its_configuration_names(text, used, remembered, mounted):
+    with TemporaryDirectory(dir="/var/tmp") as folder:  # Nothing below /dev counts as a mount.
+        Path(folder, "site.conf").write_text(text)
+        web = WEB | {"depends_on": {}} | mounting(f"{folder}{mounted}:/etc/nginx:ro")
+        own = project(web=web, api={"labels": {"plait.service": "shop:80"}, "depends_on": {"db": {}}}, db={})
+        assert (backends.used_by(own, "web"), backends.remembered(own, "web", ["api"])) == (used, remembered)
+
+
+@pytest.mark.parametrize(
+    ("program", "status", "with_data", "commands"),
+    [
+        ("nginx", 502, (), ["exec"]),
+        ("nginx", 0, ("web",), ["exec"]),
+        ("nginx", 500, (), []),
+        ("app", 504, (), ["restart"]),
+        ("app", 504, ("web",), []),
+        ("app", 0, (), []),
+    ],
+)
+@pytest.mark.parametrize("cures", [True, False])
+def test_a_site_that_has_lost_its_backend_is_refreshed_once(
+    begin, monkeypatch, program, status, with_data, commands, cures
+):
+    host = Host([container("web", settings=WEB, program=program)], {"shop-web-1": status}, cures)
+    rollout, clock = begin(host, with_data=with_data), iter(range(0, 1000, 10))
+    monkeypatch.setattr("plait.docker.deploy.watching.time.monotonic", lambda: next(clock))
+    if commands and cures:
+        rollout.verify(["web"])
+    else:
+        with pytest.raises(Failure):
+            rollout.verify(["web"])
+    assert [command for command, _ in host.commands] == commands
+
+
+@pytest.mark.parametrize(
+    ("image", "number", "output"),
+    [
+        ("nginx", 2, "warning: the nginx of service 'web' may still use the former address of api: run"),
+        ("shop", 2, "not judged: the sites of web on h2"),
+        ("nginx", 1, ""),
+    ],
+)
+def test_the_sites_of_another_host_are_reported_after_a_replacement(begin, image, number, output):
+    host = Host([container("api")], {})
+    rollout = begin(host, runs_on={"web": ["h2"]}, web=WEB | {"image": image})
+    host.containers = [container("api", number)]
+    rollout.name_unasked_sites()
+    assert [line[: len(output)] for line in host.output] == [output] * bool(output)
+
+
+def test_a_failed_site_brings_the_last_lines_of_the_replaced_containers(begin):
+    host = Host([web := container("web", settings=WEB), container("api")], {"shop-web-1": 200})
+    rollout = begin(host)
+    host.containers = [web, container("api", 2)]
+    roll_back(rollout, {}, [Finding(web, Verdict.FAILS, "answers 500", "a.example")])
+    assert [line for line in host.output if "log of" in line] == ["  log of shop-api-2"]
+
+
+def test_a_site_that_worked_before_an_interruption_still_counts(begin):
+    host = Host([container("web", settings=WEB)], {"shop-web-1": 500})
+    watcher, plan = begin(host).watcher, SimpleNamespace(chosen=["web"], is_partial=False)
+    deploying._begin(watcher, plan, Notes(former={"web": []}, answered={("web", "a.example")}), asks=True)
+    assert [watcher.has_worked(each) for each in watcher.findings(host.containers, asks=True)] == [True]
