@@ -95,7 +95,7 @@ BACKEND_NO_HTTP = FaultKind(
 FAILING = FaultKind(
     "site-failing",
     "its backends answer its visitors with errors (5xx)",
-    "see 'plait logs {containers} --tail 20{options}'",
+    "see 'plait logs {containers} --tail 50{options}'",
     explained_by=tuple(
         kind.code for kind in (SERVICE_STOPPED, SERVICE_UNHEALTHY, SERVICE_RESTARTS, SERVICE_FAILED)
     ),

@@ -94,7 +94,8 @@ class HttpRouteRow(TypedDict):
 
     `state`: ok, unknown, or the code of a fault that a proxy's checks have found. `expires`: the earliest
     expiry of the proxies' certificates. `error_percent`: the share of 5xx among the backends' answers in the
-    last five minutes, at the proxy with the highest one; null if no proxy counts them.
+    last five minutes, at the proxy with the highest one; null if no proxy counts them. It is also null
+    for a failing site without recent errors, as after a quiet night or a restart of the agent.
     """
 
     name: str
@@ -129,6 +130,8 @@ async def route_rows(intent: Intent, routes: Sequence[HttpRoute]) -> list[HttpRo
         percents = (
             report.error_percents[route.name] for report in reports if route.name in report.error_percents
         )
+        if any(route.name in report.failing for report in reports):
+            percents = (percent for percent in percents if percent)
         return row_of(HttpRouteRow, HttpRouteFields, route) | {
             "service": called.get(route.service, route.service),
             "containers": sorted(called.get(id, id) for id in route.containers),

@@ -1,5 +1,6 @@
 """The problems of HTTP routes that the store shows. Each proxy's agent reports Caddy and its certificates."""
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
 from plait.diagnose.extension import ObjectOverview
@@ -11,16 +12,20 @@ from plait.features.https.model import (
     PROXY_PROJECT,
     HttpRoute,
     ProxyReport,
+    deployed_at,
     port_of,
 )
 from plait.features.https.records import REPORT, ROUTE
 from plait.features.https.syntax import DEVICES
+from plait.intent.cluster.containers import read_containers
 from plait.intent.errors import IntentError
 from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import older_agents
 from plait.model.checks import Invalid
 from plait.model.compose.applications import project_option
+from plait.model.compose.compose_projects import runs
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import Network, Port
 from plait.model.health.causes import at_port, on_hosts
 from plait.model.health.faults import Fault
@@ -72,7 +77,7 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
         if (service := services.get(route.service)) is None:
             continue  # It was deleted with the route after that was read.
         if route.is_stopped:
-            notice = faults.STOPPED(command=release_command(route))
+            notice = await _stopped(store, route)
             found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, "stopped", (notice,)))
             continue
         try:
@@ -91,6 +96,18 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     return (*found, *await _closed(store, routes), *await _lost(store, hosts))
 
 
+async def _stopped(store: Store, route: HttpRoute) -> Fault:
+    """A release would be harmful after a crash, because the container still needs the name."""
+    fault = faults.STOPPED(command=release_command(route))
+    containers = await read_containers(store, project=route.project)
+    for record in filter(containers.is_current, containers.records):
+        has_crashed = record.is_failing or (runs(record) and record.restarts)
+        if has_crashed and route.is_of(deployed_at(record.workload, record.host)):
+            logs = f"plait logs {shlex.quote(record.name)}@{record.host}{project_option(route.project)}"
+            return fault.with_remedy(f"its container {record.name!r} has crashed, see '{logs}'")
+    return fault
+
+
 def _only_answers_fail(route: HttpRoute, reports: Sequence[ProxyReport]) -> bool:
     """Whether a proxy counts errors, and has found no fault of the backends that is a problem already."""
     return any(
@@ -102,11 +119,22 @@ def _only_answers_fail(route: HttpRoute, reports: Sequence[ProxyReport]) -> bool
 async def _failing(store: Store, service: Service) -> Fault:
     backends = readable(Backend, (await store.snapshot(keys.backend.prefix(service.id))).items)
     ports = list(readable(Port, await read_all(store, set(ports_of_backends(backends)))))
-    containers = sorted({port.workload for port in ports if port.workload})
+    records = (await read_containers(store, project=service.project)).records
+    containers = sorted({_logs_around(port.workload, records) for port in ports if port.workload})
     fault = faults.FAILING(containers=" ".join(containers[:3]), options=project_option(service.project))
     if not containers:
         fault = fault.with_remedy(f"see the logs of the backends of service {service.name!r}")
     return fault.caused_by(*sorted(set(map(at_port, ports))))
+
+
+def _logs_around(workload: str, records: Sequence[ContainerRecord]) -> str:
+    """Return a backend's whole application for `plait logs`, because nginx only passes on an API's errors."""
+    application = workload.partition("/")[0]
+    if not any(application in (record.name, record.service) for record in records):
+        return application
+    # `plait logs` would read that name as a container's or a service's.
+    services = (one.workload for one in records if one.application == application and not one.is_one_off)
+    return " ".join(sorted({workload, *services}))
 
 
 async def _closed(store: Store, routes: Sequence[HttpRoute]) -> list[ObjectOverview]:

@@ -161,18 +161,14 @@ def _named(name: str, records: Iterable[ContainerRecord]) -> list[ContainerRecor
         record
         for record in (records if name else ())
         if name == record.name
-        or (not record.is_one_off and name in (record.service, record.application, _workload(record)))
+        or (not record.is_one_off and name in (record.service, record.application, record.workload))
     ]
-
-
-def _workload(record: ContainerRecord) -> str:
-    return f"{record.application}/{record.service}"
 
 
 def _left_out(name: str, wanted: _Wanted, named: Iterable[ContainerRecord]) -> Message | None:
     """Return a note about those of the `named` containers that the name's meaning leaves out."""
     others = [record for record in named if not wanted.has(record)]
-    if wanted.ids and (services := sorted(_workload(one) for one in others if one.service == name)):
+    if wanted.ids and (services := sorted(one.workload for one in others if one.service == name)):
         return Message(f"{name!r} is read as a container's name", f"write {services[0]} for the service")
     if hosts := sorted({one.host for one in others if wanted._replace(bridged_on=None).has(one)}):
         return Message(

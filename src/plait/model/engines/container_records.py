@@ -124,6 +124,11 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
         return (self.started_at if self.state == RUNNING else self.finished_at) or self.created_at
 
     @property
+    def workload(self) -> str:
+        """Its Compose service as APPLICATION/SERVICE, its swarm's service, or its name."""
+        return f"{self.application}/{self.service}" if self.application else self.service or self.name
+
+    @property
     def full_lists(self) -> list[str]:
         """The names of its lists that may lack entries."""
         lists = "published", "exposed", "ports", "networks", "volumes"

@@ -3,14 +3,16 @@
 from itertools import groupby
 
 import pytest
-from tests.support.listed_containers import with_agent
+from msgspec.structs import replace
+from tests.support.listed_containers import container, stored, with_agent
 
 from plait.diagnose.status import overview
 from plait.features.https.fields import route_rows
 from plait.features.https.model import PROXY_NETWORK, PROXY_PROJECT, ProxyReport
 from plait.features.https.proxy.answers import Answers, SiteAnswers
 from plait.features.https.proxy.caddy_config import Route, Target
-from plait.features.https.records import REPORT
+from plait.features.https.records import REPORT, ROUTE
+from plait.features.https.states import overviews
 from plait.intent import Intent, PortSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.codec import encode
@@ -175,9 +177,12 @@ def test_the_failure_of_a_tls_backend_outlasts_the_agent() -> None:
     assert samples("---+", NAME) == [True, False]
 
 
-async def site_with(*reports: dict, abilities: tuple[str, ...] = (SAFE_DEFAULTS,)) -> tuple[list, dict]:
+async def site_with(
+    *reports: dict, abilities=(SAFE_DEFAULTS,), containers=(), store=None
+) -> tuple[list, dict]:
     """Return the problems and the row of a site in the project `other`, with a proxy for each report."""
-    store = MemoryStore()
+    store = store or MemoryStore()
+    await store.commit([], stored(*containers))
     shared, own = Intent(store, project=PROXY_PROJECT), Intent(store, project="other")
     await shared.networks.create(PROXY_NETWORK, subnets=["198.19.95.0/28"])
     for host, report in zip(("h1", "h2"), reports, strict=False):
@@ -201,7 +206,7 @@ FAILING = {"failing": (NAME,), "error_percents": {NAME: 98}}
 @pytest.mark.parametrize("second", [FAILING, {"error_percents": {NAME: 0}}, {}])
 async def test_a_failing_site_is_one_problem_with_any_number_of_proxies(second: dict) -> None:
     (problem,), row = await site_with(FAILING, second)
-    assert problem.remedy.startswith("see 'plait logs shop/nginx --tail 20 --project other'")
+    assert problem.remedy.startswith("see 'plait logs shop --tail 50 --project other'")
     assert "remote_logs" in problem.remedy
     assert problem.causes == (("host:h1", "application:other/shop"),)
     assert (problem.code, row["state"], row["error_percent"]) == ("site-failing", "site-failing", 98)
@@ -220,3 +225,42 @@ async def test_a_failing_site_is_no_problem_during_an_upgrade() -> None:
 async def test_a_site_that_no_proxy_counts_has_no_share() -> None:
     problems, row = await site_with({})
     assert (problems, row["state"], row["error_percent"]) == ([], "ok", None)
+
+
+async def test_the_remedy_names_the_services_of_an_application_that_has_the_name_of_one() -> None:
+    names = "shop-nginx-1", "shop-shop-1", "blog-db-1"
+    (problem,), _ = await site_with(FAILING, containers=[container(name, project="other") for name in names])
+    assert problem.remedy.startswith("see 'plait logs shop/nginx shop/shop --tail 50 --project other'")
+
+
+async def test_a_failing_site_has_no_share_until_a_proxy_counts_errors_again() -> None:
+    quiet = {"error_percents": {NAME: 0}}
+    _, row = await site_with(FAILING | quiet, quiet)
+    assert (row["state"], row["error_percent"]) == ("site-failing", None)
+    assert (await site_with(quiet))[1]["error_percent"] == 0
+
+
+CRASH = "its container 'shop-nginx-1' has crashed, see 'plait logs shop-nginx-1@h1 --project other'"
+RELEASE = f"start one, or free the name with 'plait http release {NAME} --project other'"
+
+
+@pytest.mark.parametrize(
+    ("name", "fields", "remedy"),
+    [
+        ("shop-nginx-1", {"state": "restarting", "restarts": 1}, CRASH),
+        ("shop-nginx-1", {"state": "running", "restarts": 1}, CRASH),
+        ("shop-nginx-1", {"state": "exited", "is_failing": True}, CRASH),
+        ("shop-nginx-1", {"state": "exited", "restarts": 5}, RELEASE),
+        ("shop-nginx-1", {"state": "restarting", "restarts": 1, "project": "default"}, RELEASE),
+        ("shop-nginx-1", {"state": "restarting", "restarts": 1, "unseen_since": 1}, RELEASE),
+        ("shop-worker-1", {"state": "restarting", "restarts": 1}, RELEASE),
+    ],
+)
+async def test_a_stopped_site_points_to_the_crash_of_its_own_container(name, fields, remedy) -> None:
+    store = MemoryStore()
+    await site_with({}, containers=[container(name, **{"project": "other"} | fields)], store=store)
+    (route,) = await Intent(store, project="other").http_routes.list()
+    stopped = replace(route, is_declared=True, workloads=("shop/nginx@h1",))
+    (key,) = (await store.snapshot(ROUTE.prefix)).items
+    await store.commit([], [Put(key, encode(stopped))])
+    assert [fault.remedy for site in await overviews(store) for fault in site.problems] == [remedy]
