@@ -1,6 +1,7 @@
 """The problems of Compose projects: the failures that hosts report, and the placements that are not in force.
 
-Rule 1: Docker says whether a service runs. Its ports count only on a host that does not report that.
+Rule 1: Docker says whether a service runs. On a host that does not report that, as just after the start of
+its agent, the ports and the last records of the containers count.
 Rule 2: a placed server that does not run is one problem. If it has failed, that problem has the reason.
 Rule 3: the problem is planned if the owner has stopped or removed the server's containers.
 Rule 4: while a server is stopped on purpose, the unhealthy and restarting containers of its project are
@@ -27,9 +28,10 @@ from plait.model.compose.applications import (
     open_services,
     running_ports,
 )
-from plait.model.compose.compose_projects import UNWATCHED, ProjectName
+from plait.model.compose.compose_projects import UNWATCHED, ProjectName, runs
 from plait.model.compose.service_data import GUIDE, ServiceData
 from plait.model.compose.volumes import separate_copies
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.health import causes, fault_kinds
 from plait.model.health.faults import Fault
@@ -75,13 +77,17 @@ async def application_problems(
     ]
     problems += idle.notices()
     is_upgrading = not all_upgraded(state.live for state in hosts if state.live)
+    # An older agent does not correct the records of its successor.
+    outdated = dead | {state.host.name for state in hosts if state.live and not state.live.is_upgraded}
+    running = [one for one in containers.records if runs(one) and one.host not in outdated]
+    running = [one for one in running if not (one.unseen_since or one.is_one_off)]
     for project in {application.project for application in applications}:
         ports = await container_ports(store, project)
         ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]
         records = await read_all(store, {keys.group(id) for port in ports for id in port.groups})
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):
-            deployment = _Deployment(application, reports, ports, held)
+            deployment = _Deployment(application, reports, ports, held, running)
             problems += (replace(one, is_notice=is_upgrading) for one in deployment.of_separate_copies())
             problems += deployment.problems(idle.just_stopped(ProjectName(project, application.name)))
             for name in open_services(application, ports, groups):
@@ -104,10 +110,17 @@ class _Deployment:
     """An application beside the containers that its hosts have."""
 
     def __init__(
-        self, application: Application, reports: ContainerReports, ports: Sequence[Port], held: Set[str]
+        self,
+        application: Application,
+        reports: ContainerReports,
+        ports: Sequence[Port],
+        held: Set[str],
+        running: Iterable[ContainerRecord],
     ) -> None:
         self.named = {"application": application.name, "options": application.project_option}
         self._application, self._reports, self._held = application, reports, held
+        own = application.project, application.name
+        self._recorded = {(one.service, one.host) for one in running if (one.project, one.application) == own}
         self._ports = running_ports(application, ports)
         self._services = [
             application.service_named(name) or ApplicationService(name=name) for name in self._ports
@@ -182,15 +195,16 @@ class _Deployment:
     def _hosts_running(self, service: ApplicationService) -> list[str]:
         with_port = hosts_of(self._ports[service.name])
 
-        def runs(host: str) -> bool:
+        def runs_on(host: str) -> bool:
             if host in self._reports.services:
                 return self._state(service, host) in (RunState.RUNNING, RunState.STARTING)
             health, failure = self._reports.healths.get(host), self._failures.get((service.name, host))
             is_deploying = health is not None and self._application.workload(service.name) in health.deploying
             is_looping = failure is not None and failure.code == fault_kinds.SERVICE_RESTARTS.code
-            return host in with_port or host in self._held or is_deploying or is_looping
+            is_seen = host in with_port or (service.name, host) in self._recorded
+            return is_seen or host in self._held or is_deploying or is_looping
 
-        return sorted(filter(runs, {*service.hosts, *with_port}))
+        return sorted(filter(runs_on, {*service.hosts, *with_port}))
 
     def _missing_on(self, service: ApplicationService) -> list[str]:
         """Return the hosts on which a server is known not to run."""

@@ -4,6 +4,7 @@ import time
 
 import pytest
 from msgspec.structs import replace
+from tests.support.listed_containers import container, stored
 
 from plait.diagnose import status
 from plait.diagnose.problems import store_problem
@@ -12,10 +13,12 @@ from plait.model.codec import encode
 from plait.model.compose.applications import DataCopy
 from plait.model.entities import (
     NO_INTERFACE,
+    SAFE_DEFAULTS,
     ContainerReport,
     Declarer,
     Health,
     Host,
+    LiveHost,
     PortState,
     PortStatus,
     Problem,
@@ -234,3 +237,20 @@ def test_the_problem_of_a_containers_port_is_not_listed_by_an_id(plait, workload
     down = PortStatus(port=port.id, host="h1", state=PortState.DOWN, reason="no link")
     plait.put(Put(keys.bound("h1", port.id), encode(port)), Put(keys.status("h1", port.id), encode(down)))
     assert expected in [row["object"] for row in plait.ok("problem", "list", "-o", "json").json]
+
+
+def test_a_restarting_service_is_not_missing_while_a_new_agent_inspects_the_containers(plait) -> None:
+    def codes(*abilities: str, **fields) -> set[str]:
+        live = LiveHost(name="h1", vtep="192.0.2.1", abilities=abilities)
+        plait.put(Put(keys.host("h1"), encode(live)), *stored(container("blog-worker-1", **fields)))
+        return {STOPPED, DOWN} & verdict(plait).keys()
+
+    place(plait, worker="h1")
+    plait.put(health("h1"))
+    assert codes(SAFE_DEFAULTS, state="restarting") == set()
+    assert codes(SAFE_DEFAULTS, state="exited") == {DOWN}
+    assert codes(SAFE_DEFAULTS, state="restarting", is_one_off=True) == {DOWN}
+    assert codes(SAFE_DEFAULTS, state="restarting", unseen_since=1) == {DOWN}, "Docker does not answer"
+    assert codes(state="restarting") == {DOWN}, "an older agent does not correct the record"
+    lose(plait, "h1")
+    assert DOWN in verdict(plait)
