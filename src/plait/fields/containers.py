@@ -1,5 +1,6 @@
 """The row of a container in `plait ps`, and the differences between the replicas of a service."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypedDict
@@ -22,6 +23,8 @@ from plait.model.routing.external import Publication
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all, readable
+
+_IMAGE_ID = re.compile("^sha256:([0-9a-f]{12})[0-9a-f]{52}$")
 
 
 class LastEndRow(TypedDict):
@@ -86,7 +89,7 @@ def container_row(record: ContainerRecord, containers: Containers, differs: dict
         "last_end": _end_row(record.last_end) if record.last_end else None,
         "restarts": record.restarts,
         "restart_policy": record.restart_policy or None,
-        "image": record.image or None,
+        "image": _IMAGE_ID.sub(r"\1", record.image) or None,
         "image_id": record.image_id or None,
         "ports": [_port_text(ports) for ports in record.published if record.has_process],
         "networks": list(record.networks),

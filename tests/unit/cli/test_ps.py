@@ -315,3 +315,16 @@ def test_a_failing_container_of_no_service_is_a_problem_once_all_hosts_are_upgra
     step = "; for 'plait logs', set remote_logs = true in /etc/plait/plait.toml on h2 and restart its agent"
     assert problems(plait)["mailer:h2"].endswith(step)
     assert step in " ".join(plait("status").out.split())
+
+
+@pytest.mark.parametrize(
+    ("image", "shown"),
+    [
+        ("sha256:" + "0123456789abcdef" * 4, "0123456789ab"),
+        ("nginx:1@sha256:" + "a" * 64, "nginx:1"),
+        ("sha256:1.0", "sha256:1.0"),
+    ],
+)
+def test_the_table_shortens_an_image_as_docker_does(plait, image, shown):
+    plait.put(*with_agent("h1"), *stored(container("web", image=image)))
+    assert [row["IMAGE"] for row in cells(plait.ok("ps"))] == [shown]

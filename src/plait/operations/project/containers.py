@@ -129,6 +129,7 @@ def _in_short(row: ContainerRow, now: float | None) -> Row:
     return {
         **row,
         "id": row["id"][:12],
+        "image": row["image"] and row["image"].partition("@")[0],
         "service": f"{row['service']} (run)" if row["is_one_off"] else row["service"],
         "state": row["state"] if detail is None else f"{row['state']} ({detail})",
         "since": _age(row["since"], now),
