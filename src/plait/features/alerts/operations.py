@@ -129,7 +129,10 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
     hosts = [key.removeprefix(keys.INVENTORY) for key in (await context.store.snapshot(keys.INVENTORY)).items]
     items = await read_all(context.store, [JOURNAL, *map(outages_key, hosts)])
     if JOURNAL not in items:
-        context.warn("no agent has kept a history yet: that needs a 'plait cluster', or 'plait notify set'")
+        context.warn(
+            "no agent has kept a history yet: a real cluster starts one by itself; "
+            "in a lab or on another store, run 'plait notify set'"
+        )
     earliest = time.time() - (MAX_AGE_S if since_s is None else since_s)
     verdict = next(readable(JournalRecord, below(items, JOURNAL)), JournalRecord())
     of_hosts = readable(JournalRecord, {key: item for key, item in items.items() if key != JOURNAL})

@@ -201,3 +201,7 @@ def test_a_heartbeat_that_the_receiver_does_not_know_gets_a_warning(plait, recei
 def test_an_unknown_code_gets_a_warning_with_the_nearest_one(plait) -> None:
     assert "did you mean 'host-dead'?" in plait("problem", "accept", "host_dead", "h1", "--force").err
     assert not plait.ok("problem", "accept", "host-dead", "h1", "--force").err
+
+
+def test_an_empty_history_names_the_step_for_a_lab(plait) -> None:
+    assert "in a lab or on another store, run 'plait notify set'" in plait("problem", "history").err
