@@ -529,3 +529,31 @@ async def history(seed):
 @pytest.mark.parametrize("seed", range(sized(100, quick=3)))
 def test_random_histories_keep_each_name_and_each_restriction(seed):
     rush(history(seed))
+
+
+# -- a new load balancer
+
+
+@pytest.mark.parametrize("holder", ["notes/api", "other/api"])
+@pytest.mark.parametrize("is_on_same_host", [True, False])
+@on_cluster
+async def test_a_load_balancer_waits_for_its_name_without_an_alarm(h1, h2, holder, is_on_same_host):
+    async def start(host, name, given):
+        given.pop("plait.http")
+        container = host.docker.create(name, given, ("back",))
+        container.settings = {"back": {"Aliases": ["api"]}}
+        await host.docker.start(container)
+        await asyncio.sleep(70)
+        return container
+
+    old = await start(at := h2 if is_on_same_host else h1, "api-1", labels(workload=holder))
+    await start(h2, "api-2", labels(workload="notes/api", service="api"))
+    notices = [notice.code for notice in h2.agent.engine.faults.health().notices]
+    if holder == "notes/api":
+        assert (h2.status(), notices) == ("ok", ["service-awaits-name"])
+    else:
+        assert "name 'api' is taken by port 'api-1'" in h2.status()
+    await at.docker.stop(old, remove=True)
+    await asyncio.sleep(3 if holder == "notes/api" else 40)
+    assert [service.name for service in await h2.intent.services.list()] == ["api"]
+    assert (h2.status(), h2.agent.engine.faults.health().notices) == ("ok", ())

@@ -54,7 +54,14 @@ class Ambiguous(IntentError):
 
 
 class Taken(IntentError):
-    """Another object has the name, address, MAC, VNI or device."""
+    """Another object has the name, address, MAC, VNI or device.
+
+    `ports`: the ids of the ports that have a name, if a service needs it.
+    """
+
+    def __init__(self, problem: str, way_out: str, *, ports: Sequence[str] = ()) -> None:
+        super().__init__(problem, way_out)
+        self.ports = ports
 
 
 class TakenAsSpare(Taken):

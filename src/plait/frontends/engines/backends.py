@@ -14,13 +14,15 @@ from plait.frontends.engines import labels, serving
 from plait.frontends.engines.containers import (
     REFUSED,
     BackendPlan,
+    Container,
     ContainerEndpoint,
     ContainerPlan,
     Member,
     problem_of,
 )
 from plait.frontends.engines.labels import ContainerSettings
-from plait.intent import Intent, IntentError, NotFound
+from plait.intent import Intent, IntentError, NotFound, Taken
+from plait.intent.lookup.names import network_of_port
 from plait.intent.services import backend_spec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -28,6 +30,7 @@ from plait.model.messages import Message
 from plait.model.services import Backend, Declaration, Readiness, Service
 from plait.store import keys
 from plait.store.api import Store
+from plait.store.reads import read_objects
 
 
 class Refusals(dict[str, IntentError | Invalid]):
@@ -57,6 +60,17 @@ def declared_backends(site: Site, plan: ContainerPlan) -> dict[str, Backend]:
         for service in records.values(keys.used.prefix(port.endpoint.port, Service.kind))
     }
     return {key: backend for key, backend in by_key.items() if backend and backend.declared}
+
+
+async def held_by_replicas(store: Store, refusals: Refusals, container: Container) -> Refusals:
+    """Return the refusals of names that only the container's own service holds, as in a rolling update."""
+    held = Refusals()
+    for line, error in refusals.items():
+        if isinstance(error, Taken) and error.ports:
+            records = [keys.port(network_of_port(id) or "", id) for id in error.ports]
+            if all(port.workload == container.workload for port in await read_objects(store, Port, records)):
+                held[line] = error
+    return held
 
 
 async def join_known_services(site: Site, owner: Member, plan: ContainerPlan) -> list[str]:

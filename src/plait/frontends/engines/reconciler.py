@@ -8,6 +8,7 @@ The records are on disk, because podman and CNI describe a container only once. 
 its cause may end without any event. A problem of the plan changes only with the record or the replica.
 """
 
+import asyncio
 import os
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -61,8 +62,10 @@ from plait.store.api import Store, StoreError
 
 _NOTES = "container"
 _MIXED, _KEPT, _GUESTS = "foreign networks of", "kept groups of", "guests of"
-_SPARED = "spared labels of"
+_SPARED, _AWAITED = "spared labels of", "awaited name of"
 _INGRESS = "ingress"
+_NAME_RETRY_S = 1.0
+"""A name does not resolve from the end of its last container until its load balancer's next attempt."""
 _CAUSES = (keys.GROUPS, keys.NETWORKS, keys.ROUTERS, keys.DOCKER)
 """A change below these prefixes may end a container's problem."""
 
@@ -194,7 +197,7 @@ class ContainerReconciler(Part):
         self._note_servers(id)
         self.queue.report(id, self._apply, ())
         self.queue.report(id, self._share, ())
-        for source in ("labels of", _MIXED, _KEPT, _GUESTS, _SPARED):
+        for source in ("labels of", _MIXED, _KEPT, _GUESTS, _SPARED, _AWAITED):
             self._site.engine.faults.clear(f"{source} {id}")
 
     def forget_port(self, port: str) -> None:
@@ -456,7 +459,7 @@ class ContainerReconciler(Part):
             await self._site.own.burst.over()
         if (tracked := self._tracked.get(id)) is None:
             return True
-        container, wanted, refusals = tracked.container, tracked.plan, Refusals()
+        container, wanted, refusals, awaited = tracked.container, tracked.plan, Refusals(), Refusals()
         owner, ports = container.members[0], [port.endpoint.port for port in wanted.ports]
         if not all(map(self._records.port, ports)):
             self.queue.add(id, self._apply)
@@ -465,7 +468,9 @@ class ContainerReconciler(Part):
         async def write(store: Store) -> Refusals:
             with suppress(Stale):  # The report has its own step, too.
                 await self.needs.store(store)
-            return await StoredBackends(self._site, store).write(owner, wanted)
+            refused = await StoredBackends(self._site, store).write(owner, wanted)
+            awaited.update(await backends.held_by_replicas(store, refused, container))
+            return refused
 
         try:
             if wanted.backends or owner.swarm_service or self._records.pending_backends(ports):
@@ -482,7 +487,13 @@ class ContainerReconciler(Part):
         if not refusals and tracked.plan is wanted:
             tracked.unknown = ()
         tracked.refusals[self._share] = refusals
-        self._report(container, self._share, list(refusals))
+        self._report(container, self._share, [line for line in refusals if line not in awaited])
+        if self.record(id) == container:
+            notices = [fault_kinds.NAME_AWAITED(container=owner.name)] if awaited else []
+            self._site.engine.faults.set(f"{_AWAITED} {id}", *notices)
+        if awaited:
+            await asyncio.sleep(_NAME_RETRY_S)
+            self.queue.add(id, self._share)
         return not refusals
 
     def _report(self, applied: Container, step: Step, problems: list[str]) -> None:

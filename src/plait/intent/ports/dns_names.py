@@ -137,6 +137,6 @@ async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:
         found.append(claim.value.decode())
     if found:
         holder = await names.describe_port(store, found[0].encode())
-        raise Taken(f"name {name!r} is taken by {holder}", _CHOOSE)
+        raise Taken(f"name {name!r} is taken by {holder}", _CHOOSE, ports=found)
     unchanged = KeyAt(own, ABSENT if claim is None else claim.revision)
     return [unchanged, PrefixUnchanged(keys.called.prefix(service.network, name), others.revision)]

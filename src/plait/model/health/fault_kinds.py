@@ -353,6 +353,13 @@ ALIASES_LOST = FaultKind(
 CONTAINER_LIMIT = _notice(
     "container-limit", "container {container!r} lacks {lacks}", "{remedy}", subject="{container}"
 )
+NAME_AWAITED = _notice(
+    "service-awaits-name",
+    "the load balancer of container {container!r} waits for its name, which older containers of the same "
+    "service have",
+    "finish the deployment on all hosts",
+    subject="{container}",
+)
 ROUTE_WITHOUT_PORT = FaultKind(
     "traefik-port-unshown",
     "Traefik has no route to container {container!r}, because Docker does not show its port",
