@@ -47,5 +47,5 @@ def test_a_starting_container_is_known_although_docker_s_data_is_hidden_from_the
     start("--mount", f"mount -t tmpfs none {home}; mkdir -p {files}; echo '{record}' >{files}/local-kv.db")
     records = SimpleNamespace(notes=lambda *_: {"root": str(home / "docker")})
     roster = Roster.__new__(Roster)
-    roster._records, roster._daemon = records, dockerd.ABSENT
+    roster._site, roster._records, roster._daemon = SimpleNamespace(has_agent=True), records, dockerd.ABSENT
     assert roster.owner_of(f"/run/docker/netns/{sandbox[:12]}") == container
