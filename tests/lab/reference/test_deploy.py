@@ -216,7 +216,8 @@ def test_a_first_deployment_starts_all_hosts_and_judges_them_afterwards(folders)
 
 
 def behind_nginx(version="v1", **variables):
-    backend = api(version, **variables) | {"labels": {"plait.service": "api:80"}}
+    """The load balancer has a name of its own, so nginx's upstream `api` is a container's address."""
+    backend = api(version, **variables) | {"labels": {"plait.service": "backend:80"}}
     return {"web": nginx(depends_on=["api"]), "api": backend}
 
 
@@ -230,7 +231,7 @@ def test_a_site_on_another_host_is_guarded_from_a_bad_backend_and_follows_a_good
     h2.deploy("api")
     h1.deploy()
     write(h2, behind_nginx("bad", STATUS="500"))
-    assert "answers 500 for api:80" in h2.deploy(code=1)
+    assert "answers 500 for backend:80" in h2.deploy(code=1)
     assert get(h1) == "v1"
     write(h2, behind_nginx("v2"))
     assert "may still use the former address of api: run 'plait docker deploy' on host" in h2.deploy()
