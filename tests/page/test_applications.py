@@ -88,5 +88,5 @@ def test_a_failing_site_comes_first_with_its_share_of_errors_and_a_link_to_its_l
     expect(sites.locator("[data-head=State]")).to_have_text(["failing", "ok"])
     expect(sites.locator("[data-head='Recent 5xx']")).to_have_text(["98 %", "0 %"])
     expect(page.locator("aside")).to_contain_text("Site shop/b.example.com")
-    link = page.locator("aside").get_by_role("link", name="plait logs wiki/app")
-    expect(link).to_have_attribute("href", "#view=logs&logs=wiki%2Fapp&in=shop")
+    link = page.locator("aside").get_by_role("link", name="plait logs wiki")
+    expect(link).to_have_attribute("href", "#view=logs&logs=wiki&in=shop")
