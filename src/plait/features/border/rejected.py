@@ -14,7 +14,7 @@ from plait.features.border.imports import OTHER_TARGET, Imports, Refusal, Scope
 from plait.features.border.session import Session
 from plait.model.messages import Message
 from plait.reach.evpn.codec import Provenance
-from plait.reach.evpn.routes import Key, Route, is_of_plait
+from plait.reach.evpn.routes import Key, PrefixRoute, Route, is_of_plait
 
 MAX_LISTED = 2000
 """The routes of each neighbour that `plait bgp routes` lists beside the imported and the refused ones."""
@@ -36,6 +36,16 @@ def rejection(route: Route, provenance: Provenance, *, vtep: str, asn: int, rout
     return Message("GoBGP has rejected it", "compare it with the other routes in 'plait bgp routes'")
 
 
+def _is_copy(route: Route, scope: Scope) -> bool:
+    """Whether a route that has passed this cluster's AS is a router's copy of one of its own prefixes.
+
+    A rack that has this AS and shares the subnet is still reported, for its routes of types 2 and 3.
+    """
+    if not isinstance(route, PrefixRoute) or is_of_plait(route):
+        return False
+    return any(subnet.has(route.prefix) for network in scope.networks.values() for subnet in network.routed)
+
+
 class Listing(NamedTuple):
     """A neighbour's routes, and the reasons for those that are missing in the session's table.
 
@@ -53,7 +63,7 @@ async def _read(session: Session, neighbour: str, scope: Scope, *, most: int | N
     judge = Imports(scope, ())
     async with aclosing(session.sent_by(neighbour)) as sent:
         async for route, provenance in sent:
-            if judge.has_own_target(route):
+            if judge.has_own_target(route) or (gobgp.asn in provenance.as_path and _is_copy(route, scope)):
                 own += 1
             elif provenance.defect:
                 refused[route.key] = Refusal("", route.vtep, provenance.defect)

@@ -124,6 +124,10 @@ class RoutedSubnet(msgspec.Struct, frozen=True, kw_only=True):
     exports: Targets
     behind: tuple[tuple[str, str], ...] = ()
 
+    def has(self, prefix: str) -> bool:
+        """Whether a prefix is in this subnet, or behind one of its addresses."""
+        return span(self.prefix).covers(span(prefix)) or any(prefix == behind for _, behind in self.behind)
+
     def prefixes(self, ip: str) -> Iterator[str]:
         """Yield the prefixes to announce because this host has an endpoint with `ip`."""
         if span(self.prefix).covers(span(ip)):

@@ -12,9 +12,20 @@ from plait.features.border import rejected
 from plait.features.border.imports import Scope
 from plait.reach.evpn.codec import Provenance
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.routes import Route
+from plait.reach.evpn.routes import PrefixRoute, Route, RoutedSubnet
 
-SCOPE = Scope({"web": SHARED.completed(65000)}, {}, UNDERLAY)
+SUBNET = RoutedSubnet(
+    prefix="10.0.0.0/24",
+    gateway="10.0.0.1",
+    vni=5000,
+    exports=frozenset({"65000:5000"}),
+    behind=(("10.0.0.5", "10.7.0.0/16"),),
+)
+SCOPE = Scope(
+    {"web": replace(SHARED, routed=(SUBNET,)).completed(65000)},
+    {"edge": replace(SHARED, vni=5000, exports=SUBNET.exports).completed(65000)},
+    UNDERLAY,
+)
 
 
 class Neighbour:
@@ -106,6 +117,20 @@ async def test_the_cluster_s_own_routes_and_another_network_s_are_no_fault(neigh
     )
     neighbour.send(own, of_member, replace(OF_RACK, vni=7, targets=frozenset({"1:7"})))
     assert [await neighbour.check() for _ in range(3)] == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "faults"), [("10.0.0.9/32", 0), ("10.7.0.0/16", 0), ("10.8.0.0/24", 1), ("fd00::/64", 1)]
+)
+async def test_a_router_s_copy_of_an_own_prefix_is_no_fault(
+    neighbour: Neighbour, prefix: str, faults: int
+) -> None:
+    neighbour.send(
+        PrefixRoute(
+            rd="1:1", vni=5000, vtep=OF_RACK.vtep, targets=SUBNET.exports, prefix=prefix, mac=OF_RACK.mac
+        )
+    )
+    assert [await neighbour.check() for _ in range(2)] == [0, faults]
 
 
 async def test_a_refused_route_is_listed_also_beyond_the_first_ones(
