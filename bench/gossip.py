@@ -1,18 +1,20 @@
 """How fast gossip converges, how soon it detects dead hosts, and what it costs; in virtual time.
 
-    bench/run gossip [--sizes 3,25,100,1000,5000] [--changes 200] [--quiet-s 60] [--loss 0.05]
+    bench/run gossip [--sizes 3,100,1000,10000] [--changes 200] [--quiet-s 60] [--loss 0.05]
     bench/run gossip --day [1000] [--loss 0.05] [--cores 1]
 
 The hosts are the real state machines with real packets, in one process and on a network that loses 5 % of
 them and delays the others by 0.1 to 2 ms. All take part in one network. Virtual time does not depend on the
-machine: only how long the benchmark takes does (a minute for 1,000 hosts at rest needs some 20 s of one
-core). The figures leave out the CPU time that real hosts would add. Under churn one host in a hundred dies
-each second, at least one every two seconds, and another one returns.
+machine or its load. The figures leave out the CPU time that real hosts would add, and a keyed hash stands in
+for signatures of the same size. The hosts know each other from the start. Under churn one host in a hundred
+dies each second, at least one every two seconds, and another one returns. More than 1,000 hosts get a rest of
+10 s, 10 changes, one death and no churn.
 
 `--day` simulates a day in which no host dies, which takes hours; it may be ended, and goes on the next time.
 """
 
 import argparse
+import gc
 from collections.abc import Sequence
 from random import Random
 
@@ -158,7 +160,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--sizes", default="3,25,100,1000,5000", help="hosts (default 3,25,100,1000,5000)")
+    parser.add_argument("--sizes", default="3,100,1000,10000", help="hosts (default 3,100,1000,10000)")
     parser.add_argument("--changes", type=int, default=200, help="changes for each size (default 200)")
     parser.add_argument("--quiet-s", type=float, default=60, help="virtual seconds at rest (default 60)")
     parser.add_argument("--loss", type=float, default=0.05, help="share of datagrams lost (default 0.05)")
@@ -169,10 +171,13 @@ def main() -> None:
         rest_for_a_day(options.day, options.loss, options.cores)
         return
     record = Record("gossip")
+    # A full collection would walk through all hosts' lists of all hosts.
+    gc.set_threshold(20_000, 10, 10**9)
     for size in map(int, options.sizes.split(",")):
         is_large = size > MOST_WITH_CHURN
-        quiet_s, changes = (2.0, 10) if is_large else (options.quiet_s, options.changes)
+        quiet_s, changes = (10.0, 10) if is_large else (options.quiet_s, options.changes)
         measure(record, size, changes, quiet_s, options.loss)
+        gc.collect()
 
 
 if __name__ == "__main__":

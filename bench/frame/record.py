@@ -53,6 +53,7 @@ class Record:
         """Print a figure and keep it; what was measured so far is on disk at any time."""
         figure = Figure(what, at, who, unit, tuple(values))
         self.figures.append(figure)
+        self._facts["load"] = max(self._facts["load"], os.getloadavg()[0])
         print(figure.row(), flush=True)
         RESULTS.mkdir(exist_ok=True)
         kept = {**self._facts, "figures": [asdict(each) for each in self.figures]}
@@ -77,7 +78,7 @@ def _section(path: Path) -> str:
     kept = json.loads(path.read_text())
     rows = [figure_of(each).row() for each in kept["figures"]]
     build = f"Plait {kept.get('version', __version__)} ({kept.get('commit', 'unknown')})"
-    about = f"`{kept['command']}`, with {build}; {kept['machine']}"
+    about = f"`{kept['command']}`, with {build}; {kept['machine']}; load up to {kept['load']:.0f}"
     return "\n".join([f"## {path.stem}", "", method(path.stem), "", about, "", HEAD, *rows, ""])
 
 

@@ -3,7 +3,7 @@
 The tests compare with `intent`: the records that every host has published, noted here at that moment.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, MutableSet
 from functools import partial
 from hashlib import blake2b
 from random import Random
@@ -40,6 +40,31 @@ class QuickSigner:
         return len(public) == PUBLIC_BYTES and signature == blake2b(data, key=public).digest()
 
 
+class SharedNames(MutableSet[str]):
+    """A set that stores only its difference from `common`, which thousands of hosts share."""
+
+    def __init__(self, common: frozenset[str]) -> None:
+        self._common = common
+        self._differing: set[str] = set()
+
+    def __contains__(self, name: object) -> bool:
+        return (name in self._common) != (name in self._differing)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._common ^ self._differing)
+
+    def __len__(self) -> int:
+        return len(self._common ^ self._differing)
+
+    def add(self, name: str) -> None:
+        if name not in self:
+            self._differing ^= {name}
+
+    def discard(self, name: str) -> None:
+        if name in self:
+            self._differing ^= {name}
+
+
 class Host:
     """One life of a host: it may die and come back as another one of the same name."""
 
@@ -47,7 +72,7 @@ class Host:
         self.name = name
         self.node = node
         self.is_alive = True
-        self.up: set[str] = set()
+        self.up: MutableSet[str] = set()
         self.events: list[Event] = []
         self.wanted: frozenset[str] = frozenset()
         self._cluster = cluster
@@ -172,6 +197,7 @@ class Cluster:
         cards = Topic(CLUSTER)
         for host in self.hosts.values():
             cards.put(host.node.know.cards.get(host.name))
+        names = frozenset(self.hosts)
         places = {name: place_of(card) for name, card in cards.logs.items()}
         for host in self.hosts.values():
             know, others = host.node.know, [name for name in self.hosts if name != host.name]
@@ -181,8 +207,8 @@ class Cluster:
             know.members.awake = places.copy()
             del know.members.awake[host.name]
             know.members.follow(topic)
-            know.up.update(others)
-            host.up.update(others)
+            know.up, host.up = SharedNames(names), SharedNames(names)  # type: ignore[assignment]
+            know.up.discard(host.name)
 
     def take_part(self, name: str, topics: Iterable[str]) -> None:
         """Let the host take part in these topics; it withdraws its records on all others."""
