@@ -4,13 +4,16 @@ import importlib
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from plait.cli.session import Session, shared_options, socket_option
 from plait.operations.operation import Operation, Operations, examples, examples_of
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 ALIASES = {
     "ls": ("list",),
@@ -114,12 +117,20 @@ class LazyGroup(Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the commands in the order of their declaration, which has the most used first."""
-        return [*(name for name, (_, help) in self.lazy.items() if help), *super().list_commands(ctx)]
+        return [name for name, (_, help) in self.lazy.items() if help]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
         return _load(self.lazy[cmd_name][0], cmd_name)
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+        """Return the commands and options that begin like `incomplete`. click would import each command."""
+        from click.shell_completion import CompletionItem
+
+        commands = (name for name in self.list_commands(ctx) if name.startswith(incomplete))
+        options = click.Command.shell_complete(self, ctx, incomplete)
+        return [*(CompletionItem(name, help=self.lazy[name][1]) for name in commands), *options]
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.format_usage(ctx, formatter)

@@ -1,11 +1,14 @@
 """Commands answer at once as long as they import little: counted here, since time depends on the machine."""
 
 import json
+import os
 import subprocess
 import sys
 
 import pytest
 from tests.unit.cli.conftest import Cli
+
+from plait.cli.main import COMMANDS
 
 LISTS = ("network", "subnet", "port", "group", "service", "addresses", "host")
 LISTS += ("router", "floating", "published", "mirror", "chain", "function")
@@ -48,3 +51,60 @@ def test_a_listing_imports_neither_what_writes_nor_an_event_loop(plait: Cli) -> 
     assert of_intent <= INTENT
     assert len(imported) <= 36, imported
     assert costly == []
+
+
+COUNTED = """
+import atexit, sys
+atexit.register(lambda: print("\\n", *sys.modules, file=sys.stderr))
+from plait.cli.main import run
+run(sys.argv[1:])
+"""
+
+
+def started(*args: str, **variables: str) -> tuple[str, set[str]]:
+    """Return the output of a command in a new process, and the modules that it has loaded."""
+    command = [sys.executable, "-c", COUNTED, *args]
+    done = subprocess.run(command, capture_output=True, check=True, text=True, env=os.environ | variables)
+    return done.stdout, set(done.stderr.splitlines()[-1].split())
+
+
+def completed(line: str) -> tuple[list[str], set[str]]:
+    """Return the words that bash offers at the end of a line, and the modules that were loaded for them."""
+    position = str(line.count(" "))
+    output, loaded = started(_PLAIT_COMPLETE="bash_complete", COMP_WORDS=line, COMP_CWORD=position)
+    return [word.removeprefix("plain,") for word in output.split()], loaded
+
+
+def below(loaded: set[str], *packages: str) -> set[str]:
+    return {name for name in loaded for package in packages if f"{name}.".startswith(f"{package}.")}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("plait ", [name for name in COMMANDS if name != "load-flows"]),
+        ("plait st", ["store", "status"]),
+        ("plait --he", ["--help-all", "--help"]),
+    ],
+)
+def test_the_completion_of_a_first_word_loads_no_command(line: str, words: list[str]) -> None:
+    offered, loaded = completed(line)
+    assert offered == words
+    assert below(loaded, "plait") <= started("--help")[1]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("line", "word", "most"),
+    [
+        ("plait docker ", "deploy", 22),
+        ("plait network ", "list", 48),
+        ("plait network create --", "--mtu", 48),
+    ],
+)
+def test_the_completion_within_a_group_loads_only_its_declarations(line: str, word: str, most: int) -> None:
+    offered, loaded = completed(line)
+    assert word in offered
+    assert len(below(loaded, "plait")) <= most
+    assert not below(loaded, "asyncio", "sqlite3", "grpc", "plait.flows")
