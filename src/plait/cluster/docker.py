@@ -39,7 +39,7 @@ from plait.net.host_uplink.docker_dns import (
 from plait.net.ip import host_dns
 from plait.net.netfilter import nftables
 from plait.runtime import agentless
-from plait.runtime.input_file import document_text
+from plait.runtime.input_file import document_text, read_bytes
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
@@ -101,7 +101,7 @@ class Configuration:
         try:
             if self._record_file.exists():
                 return True
-            return LINK_LOCAL_V4 in document_text(self.file.read_bytes(), "replace")
+            return LINK_LOCAL_V4 in document_text(read_bytes(self.file), "replace")
         except OSError:
             return False
 
@@ -133,7 +133,7 @@ class Configuration:
 
     def _read_text(self) -> str | None:
         try:
-            return document_text(self.file.read_bytes())
+            return document_text(read_bytes(self.file))
         except FileNotFoundError:
             return None
         except OSError as error:

@@ -10,7 +10,7 @@ import errno
 import json
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -21,10 +21,14 @@ _MAX_PEM_BYTES = 16 << 20
 
 def read_bytes(path: str | Path, most_bytes: int = MAX_CONFIGURATION_BYTES) -> bytes:
     with open(path, "rb") as file:
-        content = file.read(most_bytes + 1)
+        return read_stream(file, str(path), most_bytes)
+
+
+def read_stream(file: BinaryIO, name: str, most_bytes: int) -> bytes:
+    content = file.read(most_bytes + 1)
     if len(content) > most_bytes:
         reason = f"it has more than {most_bytes:,} bytes: shorten it, or name another file"
-        raise OSError(errno.EFBIG, reason, str(path))
+        raise OSError(errno.EFBIG, reason, name)
     return content
 
 

@@ -161,6 +161,12 @@ def test_a_file_that_has_no_names_is_refused(plait, refused, tmp_path) -> None:
     refused(*add, str(tmp_path / "log"), code=2, says="has more than 100,000 lines: give it in parts")
 
 
+def test_a_file_that_is_too_large_for_a_recording_is_refused(refused, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("plait.features.suggest.parameters.RecordingFile.most_bytes", 100)
+    (file := tmp_path / "log").write_bytes(bytes(101))
+    refused("suggest", "--for", "1s", "--record", str(file), says="it has more than 100 bytes")
+
+
 def test_a_failed_bulk_creation_takes_everything_back(plait, refused) -> None:
     plait.ok("port", "create", "many-77", "--network", "web")
     before = [key for key in plait.stored() if "/cursor/" not in key]

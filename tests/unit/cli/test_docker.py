@@ -21,6 +21,11 @@ def test_setup_puts_plait_s_resolver_first_and_keeps_the_rest(plait, tmp_path: P
     assert json.loads(file.read_text()) == wanted
 
 
+def test_setup_refuses_a_file_that_is_too_large_for_a_configuration(refused, tmp_path: Path) -> None:
+    (file := tmp_path / "daemon.json").write_bytes(bytes(2 << 20))
+    refused("docker", "setup", "--file", str(file), says="it has more than 1,048,576 bytes")
+
+
 def test_setup_replaces_servers_that_answer_the_host_alone(plait, tmp_path: Path) -> None:
     file = tmp_path / "daemon.json"
     file.write_text('{"dns": ["127.0.0.53"]}')

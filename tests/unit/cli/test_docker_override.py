@@ -125,6 +125,12 @@ def test_a_project_is_read_from_standard_input(plait, write: Write, monkeypatch)
     assert "{plait.network: piped_default}" in printed(plait, "-f", "-")
 
 
+def test_too_much_on_standard_input_is_refused(refused, write: Write, monkeypatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(piped := io.BytesIO(bytes(17 << 20))))
+    refused("docker", "override", "-f", "-", says="standard input can't be read: it has more than")
+    assert piped.read(1)
+
+
 @pytest.mark.parametrize(
     ("text", "says"),
     [

@@ -1,5 +1,6 @@
 """`plait store dump`, `load`, `copy` and `reopen`."""
 
+import io
 import sqlite3
 from contextlib import closing
 
@@ -28,6 +29,14 @@ def test_a_dump_is_private_and_loads_only_whole_and_into_an_empty_store(plait, r
     plait.ok("store", "load", str(file), "--store", new)
     assert plait.ok("port", "list", "--store", new).out == plait.ok("port", "list").out
     plait.ok("audit", "--store", new)
+
+
+@pytest.mark.parametrize("line", [b"a log\n", b'{"log": "in JSON"}\n', b"\0"])
+def test_a_file_that_is_no_dump_is_refused_at_its_first_line(refused, monkeypatch, line: bytes) -> None:
+    monkeypatch.setattr("plait.store.moving.dump_file._MAX_HEADER_BYTES", 100)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(piped := io.BytesIO(line * 1000)))
+    refused("store", "load", "-", says="is not a dump: name a whole file")
+    assert piped.tell() <= 100
 
 
 def test_no_rollback_replaces_a_dump_only_by_a_later_one_of_the_same_store(plait, refused, new, tmp_path):

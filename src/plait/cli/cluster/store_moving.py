@@ -89,7 +89,7 @@ def load(session: Session, file: BinaryIO) -> None:
 
     Running hosts keep their flows until 'plait store accept'. After an interruption, run it again.
     """
-    backup = dump_file.decode(file.read(), repr(getattr(file, "name", "-")))
+    backup = _dump_in(file)
     _with_stores(session, lambda store: transfer.load(store, backup), session.store_url)
     name, count = without_password(session.store_url), len(backup.records)
     session.printer.answer(
@@ -169,10 +169,16 @@ def _with_stores(session: Session, work: Callable[..., Awaitable[R]], *urls: str
     return session.wait(call())
 
 
+def _dump_in(file: BinaryIO) -> dump_file.Dump:
+    name = repr(getattr(file, "name", "-"))
+    return dump_file.decode(dump_file.content_of(file, name), name)
+
+
 def _earlier_dump(file: str) -> dump_file.Dump | None:
     """Return the dump in a file; None if there is no file. Raises StoreError if it is no whole dump."""
     try:
-        return dump_file.decode(Path(file).read_bytes(), repr(file))
+        with open(file, "rb") as opened:
+            return _dump_in(opened)
     except FileNotFoundError:
         return None
     except OSError as error:

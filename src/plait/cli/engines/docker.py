@@ -18,6 +18,7 @@ from plait.operations.operation import examples
 from plait.operations.results import Columns, Result, Table, detailed
 
 _OVERRIDE = "compose.plait.yaml"
+_MAX_PIPED_BYTES = 16 << 20
 
 
 @click.group()
@@ -152,7 +153,7 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     options = ["--project-name", project_name] if project_name else []
     for file in sources.env_files:
         options += ["--env-file", str(file)]
-    piped = sys.stdin.buffer.read().decode(errors="replace") if STANDARD_INPUT in files else ""
+    piped = _piped_file() if STANDARD_INPUT in files else ""
     compose = replace(compose, stdin=piped, warn=cache(remark))
     project = compose.with_options(*options, *(f"--file={file}" for file in files)).config()
     if not project.services:
@@ -285,6 +286,16 @@ def relay(ovsdb: str, plugins: Path, engine: Path, state_dir: Path, remove: bool
         asyncio.run(run(ovsdb=ovsdb, plugins=plugins, engine=engine, state_dir=state_dir))
     except (Unreachable, SocketUnusable) as error:
         raise click.ClickException(str(error)) from None
+
+
+def _piped_file() -> str:
+    """Return the Compose file on standard input. Raises ClickException."""
+    from plait.runtime.input_file import read_stream
+
+    try:
+        return read_stream(sys.stdin.buffer, "-", _MAX_PIPED_BYTES).decode(errors="replace")
+    except OSError as error:
+        raise click.ClickException(f"standard input can't be read: {error.strerror}") from None
 
 
 def _offer_networks() -> None:

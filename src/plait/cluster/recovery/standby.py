@@ -114,7 +114,8 @@ def encode(copy: Copy) -> bytes:
 
 def read(file: Path) -> Copy:
     """Return a standby copy or a dump. Raises OSError, NewerFormat, and StoreError unless it is whole."""
-    data = document_text(file.read_bytes(), "replace").encode()
+    with file.open("rb") as opened:
+        data = document_text(dump_file.content_of(opened, str(file)), "replace").encode()
     dump = dump_file.decode(data, str(file))
     with suppress(msgspec.DecodeError):
         header = msgspec.json.decode(data.partition(b"\n")[0], type=_Header)

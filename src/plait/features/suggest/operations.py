@@ -23,6 +23,7 @@ from plait.net.disk.files import replace_file
 from plait.operations.operation import CommandError, Context, UsageError, operation
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Result
+from plait.runtime.input_file import read_bytes
 from plait.store.api import StoreError
 
 if TYPE_CHECKING:
@@ -258,7 +259,7 @@ class _KeptRecording:
             if not self._path.is_file():
                 raise UsageError(f"--record {file!r} is not a regular file", "name one")
             try:
-                content = self._path.read_bytes()
+                content = read_bytes(self._path, RecordingFile.most_bytes)
             except OSError as error:
                 raise click.FileError(str(file), error.strerror) from None
             if content and (own := decoded(content, str(file))) not in parts:

@@ -27,7 +27,7 @@ from plait.model.engines.container_dns import Upstream
 from plait.model.networks.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net.docker.dockerd import DAEMON_JSON, Dockerd
 from plait.net.ip import host_dns
-from plait.runtime.input_file import document_text
+from plait.runtime.input_file import document_text, read_bytes
 from plait.wire.resolv_conf import ServerOptions
 
 QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
@@ -155,7 +155,7 @@ def upstream_of(daemon: Dockerd) -> Upstream:
 
 def _text(file: Path) -> str:
     try:
-        return document_text(file.read_bytes(), "replace")
+        return document_text(read_bytes(file), "replace")
     except OSError:
         return ""
 

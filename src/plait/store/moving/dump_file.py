@@ -8,7 +8,7 @@ The digest covers keys and values, so a change of line ends or of spacing does n
 """
 
 import hashlib
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import BinaryIO, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -19,6 +19,8 @@ from plait.store.limits import check_commit
 from plait.store.moving.records import Records, is_portable
 
 VERSION: Final = 1
+_MAX_HEADER_BYTES = 64 << 20
+"""The header of a standby copy also has the membership of all hosts."""
 
 T = TypeVar("T")
 
@@ -61,31 +63,44 @@ def encode(dump: Dump) -> bytes:
     )
 
 
+def content_of(file: BinaryIO, name: str) -> bytes:
+    """Return all bytes of a file whose first line is a dump's. Raises OSError, NewerFormat, StoreError."""
+    first = file.readline(_MAX_HEADER_BYTES)
+    # In UTF-16, the line may end in half a character.
+    _header(document_text(first, "ignore").encode(), name)
+    return first + file.read()
+
+
 def decode(data: bytes, name: str) -> Dump:
     """Return the dump in the file `name`. Raises NewerFormat, and StoreError unless it is whole."""
-
-    def refusal(reason: str) -> StoreError:
-        return StoreError(f"{name} {reason}", "name a whole file that 'plait store dump' wrote")
-
-    def parse(number: int, line: bytes, kind: type[T]) -> T:
-        try:
-            return msgspec.json.decode(line, type=kind)
-        except (ValueError, RecursionError, msgspec.DecodeError):
-            raise refusal("is not a dump" if number == 1 else f"is damaged in line {number}") from None
-
     first, *rest = document_text(data, "replace").encode().rstrip().split(b"\n")
-    formats.check_json(name, first, field="plait_dump", known=VERSION)
-    header = parse(1, first, _Header)
-    lines = (parse(number, line, _Line) for number, line in enumerate(rest, 2))
+    header = _header(first, name)
+    lines = (_parse(number, line, _Line, name) for number, line in enumerate(rest, 2))
     records = {line.key: line.base64 or line.text.encode() for line in lines}
     if len(records) != header.records:
-        raise refusal(f"has {len(records)} of {header.records} records")
+        raise _refusal(name, f"has {len(records)} of {header.records} records")
     if digest_of(records) != header.sha256:
-        raise refusal("does not match its digest")
+        raise _refusal(name, "does not match its digest")
     for key, value in records.items():
         if not _can_be_loaded(key, value):
-            raise refusal(f"has the foreign record {key[:100]!r}")
+            raise _refusal(name, f"has the foreign record {key[:100]!r}")
     return Dump(header.store, records, header.revision or 0)
+
+
+def _header(line: bytes, name: str) -> _Header:
+    formats.check_json(name, line, field="plait_dump", known=VERSION)
+    return _parse(1, line, _Header, name)
+
+
+def _parse(number: int, line: bytes, kind: type[T], name: str) -> T:
+    try:
+        return msgspec.json.decode(line, type=kind)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        raise _refusal(name, "is not a dump" if number == 1 else f"is damaged in line {number}") from None
+
+
+def _refusal(name: str, reason: str) -> StoreError:
+    return StoreError(f"{name} {reason}", "name a whole file that 'plait store dump' wrote")
 
 
 def _can_be_loaded(key: str, value: bytes) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -101,12 +102,24 @@ def test_the_last_copies_of_seven_earlier_days_stay(copies) -> None:
     assert sorted(int(each.read_bytes()) for each in copies.folder.iterdir()) == list(range(60, 240, 24))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 async def test_a_copy_and_a_dump_are_read_after_powershell_has_written_them(copies, encoding) -> None:
     copy = await copy_once(await store_with("one", Put(RULE, "für".encode())), copies)
     copies.current.write_text(copies.current.read_text(), encoding=encoding, newline="\r\n")
     assert standby.read(copies.current) == copy
     assert dump_file.decode(copies.current.read_bytes(), "dump").records == copy.records
+
+
+def test_a_file_that_is_no_copy_is_refused_at_its_first_line(tmp_path) -> None:
+    (file := tmp_path / "log").write_text("a log\n")
+    os.truncate(file, 8 << 20)
+    tracemalloc.start()
+    try:
+        with pytest.raises(StoreError, match="is not a dump"):
+            standby.read(file)
+        assert tracemalloc.get_traced_memory()[1] < 1 << 20
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_store_at_rest_is_not_copied_again(copies, monkeypatch) -> None:
