@@ -10,6 +10,7 @@
 130  interrupted, by SIGINT (Ctrl-C), SIGTERM or SIGHUP
 """
 
+import atexit
 import gc
 import os
 import sys
@@ -204,10 +205,10 @@ def main() -> None:
     interrupts.listen()
     _find_system_programs()
     _report_membership(sys.argv[1:])
+    # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
+    atexit.register(gc.freeze)  # A completion does not return from `run`.
     code = run(sys.argv[1:])
     _report_certificates(sys.argv[1:], code)
-    # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
-    gc.freeze()
     sys.exit(code)
 
 

@@ -78,6 +78,15 @@ class Session(Context):
         return vars(self).get("bundle") is not None
 
     @property
+    def uses_server(self) -> bool:
+        """Whether the command goes to the server that PLAIT_SERVER names. Raises ClickException."""
+        if self.store_option or self.socket_option or not os.environ.get("PLAIT_SERVER"):
+            return False
+        if os.environ.get("PLAIT_STORE"):
+            raise click.ClickException("PLAIT_SERVER and PLAIT_STORE are both set: unset one of them")
+        return True
+
+    @property
     def project(self) -> str:
         return self.chosen_project or DEFAULT_PROJECT
 

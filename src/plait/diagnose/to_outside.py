@@ -15,7 +15,6 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
-from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.compose.applications import project_option
 from plait.model.entities import LiveHost, Network, Port
@@ -23,6 +22,7 @@ from plait.model.networks.host_address import METADATA_V4
 from plait.model.routing.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.routing.host_uplink import (
     ABILITY,
+    GUARDED,
     is_closed,
     is_host_uplink,
     version_of,

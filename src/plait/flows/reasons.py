@@ -6,7 +6,6 @@ from plait.flows.priority import MISS, Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import ROUTER, STEP, TUNNEL_PORT
 from plait.flows.tables import DECLARATIONS, priorities_of
-from plait.flows.tables.snat import ExitNewTable
 from plait.wire.openflow.oxm import decode_match
 
 _OF_TABLE: dict[int, str] = {
@@ -23,7 +22,6 @@ _OF_TABLE: dict[int, str] = {
 _OWN_ADDRESS = "the sender asks for its own address: no other endpoint has it, so it gets no answer"
 _NOT_HERE_YET = "the route's destination network is not known here yet"
 _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another program's on this host"
-GUARDED = ExitNewTable.FORBIDDEN.reason
 RECIRCULATED = "its path is too long for the switch, which recirculates a packet 6 times at most"
 _ASKS_AS_OWNER = frozenset({"arp_sha", "eth_src"})
 _OF_PUNT: dict[int, str] = {

@@ -781,6 +781,11 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """It has backends but no BGP session, so another host should serve foreign clients."""
 
     @property
+    def is_userspace(self) -> bool:
+        """Whether the host's switch has the userspace datapath."""
+        return self.datapath == "netdev"
+
+    @property
     def needs_schema(self) -> int:
         """An agent that does not know `encryption` would send plain tunnels to an address of the mesh."""
         return 3 if self.encryption else 1

@@ -59,6 +59,7 @@ atexit.register(lambda: print("\\n", *sys.modules, file=sys.stderr))
 from plait.cli.main import run
 run(sys.argv[1:])
 """
+OF_DAEMONS = ("structlog", "cryptography", "plait.agent.engine", "plait.compile")
 
 
 def started(*args: str, **variables: str) -> tuple[str, set[str]]:
@@ -108,3 +109,39 @@ def test_the_completion_within_a_group_loads_only_its_declarations(line: str, wo
     assert word in offered
     assert len(below(loaded, "plait")) <= most
     assert not below(loaded, "asyncio", "sqlite3", "grpc", "plait.flows")
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("command", "printed", "most", "unused"),
+    [
+        ("ps", "RESTARTS", 90, ("asyncio", "plait.model.view")),
+        (
+            "status",
+            "0 of 1 hosts alive",
+            195,
+            ("plait.flows", "plait.wire.openflow", "plait.model.view.view"),
+        ),
+        ("logs web-1", "", 125, ("http.client", "plait.flows")),
+        ("why web-1 web-2 --port 80", "out of web-1: allowed", 345, ()),
+    ],
+)
+def test_a_command_loads_only_what_it_uses(
+    plait: Cli, command: str, printed: str, most: int, unused: tuple[str, ...]
+) -> None:
+    plait.ok("host", "create", "h1")
+    plait.ok("network", "create", "web", "--subnet", "10.1.0.0/24")
+    plait.ok("port", "create", "web", "--network", "web", "--count", "2")
+    output, loaded = started(*command.split())
+    assert printed in output
+    assert "sqlite3" in loaded
+    assert not below(loaded, *OF_DAEMONS, *unused)
+    assert len(below(loaded, "plait")) <= most
+
+
+@pytest.mark.ci
+def test_a_deployment_loads_neither_the_agent_nor_the_compiler() -> None:
+    modules = "plait.docker.compose.reading, plait.docker.compose.moving, plait.docker.deploy.deploying"
+    program = f"import sys, plait.cli.engines.docker, {modules}; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, text=True)
+    assert not below(set(done.stdout.split()), *OF_DAEMONS, "plait.apps", "plait.flows.tables")

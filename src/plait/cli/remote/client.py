@@ -65,7 +65,7 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
         ctx = line.parse()
     except click.exceptions.Exit as helped:
         return helped.exit_code
-    if not uses_server(session):
+    if not session.uses_server:
         return None
 
     def call(words: Sequence[str] = args, take: Callable[[Output], None] = _print) -> int:
@@ -76,15 +76,6 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
             return _answer(Call(list(words), files, session.chosen_project, session.width), take)
 
     return line.command.forward(ctx, call)
-
-
-def uses_server(session: Session) -> bool:
-    """Return whether a command goes to the server that PLAIT_SERVER names. Raises ClickException."""
-    if session.store_option or session.socket_option or not os.environ.get("PLAIT_SERVER"):
-        return False
-    if os.environ.get("PLAIT_STORE"):
-        raise click.ClickException("PLAIT_SERVER and PLAIT_STORE are both set: unset one of them")
-    return True
 
 
 def _print(output: Output) -> None:

@@ -12,7 +12,7 @@ import msgspec
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.options.services import ImageLabels
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState
-from plait.docker.containers.images import read_image
+from plait.docker.containers.image_facts import read_image
 from plait.frontends.engines.identity import Labels, relevant
 from plait.frontends.engines.labels import workload_of
 from plait.intent.lookup import listing

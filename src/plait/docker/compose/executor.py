@@ -11,7 +11,6 @@ from typing import assert_never
 
 import msgspec
 
-from plait.cluster.confinement.forwarding import for_member
 from plait.docker.adoption.facts import ask_agent
 from plait.docker.compose import reading, schedules, steps
 from plait.docker.compose.departure import Departure
@@ -106,6 +105,8 @@ class Executor:
 
     def _as_this_host(self, work: Callable[[Intent], Awaitable[object]]) -> None:
         """A confined host records its data through a manager, as its agent does."""
+        from plait.cluster.confinement.forwarding import for_member  # Most deployments need no certificates.
+
         url = self.clients.caller.store_url
         self._in_store(lambda to: work(Intent(for_member(url, to.store), project=to.project)))
 

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from plait.cluster.confinement.commit import SITE_RULES
 from plait.docker.compose.client import Config
 from plait.frontends.engines import labels
-from plait.frontends.engines.backends import service_names
 from plait.intent.domain_groups import group_name
 from plait.model.checks import Invalid
 from plait.model.cluster.grants import Grant, joined, published_entries
@@ -33,7 +32,7 @@ def of_labels(given: Mapping[str, str]) -> Grant:
         names=(_TRAEFIK_ALIAS,) if traefik.is_enabled(given) else (),
         groups=(group_name(domains),) if domains else (),
         domains=(",".join(sorted(words)),) if domains else (),
-        services=tuple(sorted(service_names(settings))),
+        services=tuple(sorted(labels.service_names(settings))),
         sites=tuple(site for rules in SITE_RULES for site in rules.of_labels(given)),
         published=tuple(
             entry

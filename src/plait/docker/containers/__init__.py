@@ -3,6 +3,7 @@
 follower        follows the events, and inspects containers
 inventory       what it has seen, and the inspections that other parts ask for
 identities      who a container is: its image's labels, and the service of a hook
+image_facts     reads an image, or its stand-in, from Docker
 images          the labels and the content of their images, also of deleted ones
 describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.agent.options.services import ImageLabels
-from plait.docker.containers.images import ImageFacts, Images
+from plait.docker.containers.image_facts import ImageFacts
+from plait.docker.containers.images import Images
 from plait.docker.containers.inventory import Inventory
 from plait.frontends.engines.identity import Identity, Labels, Shown, identify
 from plait.model.engines.docker import MOVED_NOTES, MovedProject

@@ -1,64 +1,27 @@
 """The labels and the content of containers' images, also of those that Docker has deleted.
 
-In containerd's store, each build of a name deletes the former image, although a container uses it. Docker
-then keeps only the image's layers, and the digest of its manifest.
-
-Rule 1: an image never changes for its id, so each is read once. The result is on the host's disk, because
+An image never changes for its id, so each is read once. The result is on the host's disk, because
 a dockerd that boots answers nothing. A controller has no such disk, and reads all images again.
-Rule 2: if an unread image is gone, the image that its name means now stands in. That is the same image if
-Docker lists the container under one of its manifests, as after a rebuild that has changed nothing.
-
-Source: moby, daemon/internal/builder-next/exporter/wrapper.go and daemon/containerd/image_list.go.
 """
 
 from collections.abc import Collection
-from http import HTTPStatus
-from typing import NamedTuple
 
 import structlog
 
 from plait.agent.replica.records import ReplicaRecords
-from plait.frontends.engines.identity import Labels, relevant
+from plait.docker.containers.image_facts import ImageFacts, facts_of, read_image
+from plait.frontends.engines.identity import relevant
 from plait.frontends.engines.labels import is_ours
 from plait.model.engines.docker import IMAGE_NOTES
 from plait.model.engines.traefik import is_traefiks
 from plait.model.recent import Recent
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
-from plait.net.docker.objects import Image
-from plait.net.http.unix_http import HttpError
 
 log = structlog.get_logger("plait.docker")
 
 _CONTENT = "digest of the content"
 """An entry among the noted labels. The notes of 0.5.0 lack it, and Traefik's labels."""
-
-
-class ImageFacts(NamedTuple):
-    """`is_gone`: the `labels` are those of a stand-in; None if there is none. `content`: "" if unknown."""
-
-    labels: Labels | None
-    content: str = ""
-    is_gone: bool = False
-
-
-async def read_image(engine: DockerEngine, container: Container) -> ImageFacts:
-    """Return the facts of a container's image, by rule 2. Raises as `DockerEngine`."""
-    image = None
-    try:
-        if (image := await engine.image(container.image)) is not None:
-            return _facts_of(image)
-        image = await engine.image_with_manifests(container.config.image)
-    except HttpError as error:
-        if error.status != HTTPStatus.FORBIDDEN:  # A relay of 0.5.0 shows images only by their ids.
-            raise
-    if image is not None and image.is_used_by(container.id):
-        return _facts_of(image)
-    return ImageFacts(None if image is None else relevant(image.labels), is_gone=True)
-
-
-def _facts_of(image: Image) -> ImageFacts:
-    return ImageFacts(relevant(image.labels), image.content_digest)
 
 
 class Images:
@@ -106,7 +69,7 @@ class Images:
         if not image_id or not relevant(container.labels or {}):
             return ImageFacts({})
         if (image := await self._engine.image(image_id)) is not None:
-            self._note_read(image_id, container.image, _facts_of(image))
+            self._note_read(image_id, container.image, facts_of(image))
         return self._known(id, image_id)
 
     def _known(self, container: str, image: str) -> ImageFacts | None:

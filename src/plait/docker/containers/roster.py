@@ -17,9 +17,9 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Member
 from plait.frontends.engines.label_needs import needs_in
+from plait.frontends.engines.labels import service_names
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.model.engines.label_needs import LabelNeed
 from plait.model.entities import Declarer, FixedAddress, FormerNames, Network

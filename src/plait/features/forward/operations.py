@@ -89,9 +89,7 @@ async def _forward(session: Session, specs: Sequence[ForwardSpec]) -> None:
 
 def _connector(session: Session, stack: AsyncExitStack) -> "Connector":
     """Return the way to the targets, by the API or by the store, which `stack` then closes."""
-    from plait.cli.remote.client import uses_server
-
-    if uses_server(session):
+    if session.uses_server:
         from plait.features.forward.client import ApiConnector
 
         return ApiConnector(session.chosen_project)

@@ -110,9 +110,7 @@ def _write(stream: Stream, data: bytes) -> None:
 
 def _events(session: Session, query: LogQuery) -> Generator[Event, None, None]:
     """Return the events, by the API or by the store."""
-    from plait.cli.remote.client import uses_server
-
-    if uses_server(session):
+    if session.uses_server:
         from plait.features.logs import client
 
         return client.events(query, session.chosen_project)

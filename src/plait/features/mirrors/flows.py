@@ -177,6 +177,6 @@ def _truncating_output(lens: Lens, ofport: int, mtu_bytes: int | None) -> bytes:
     kernel datapath, which would cut packets that it has yet to segment.
     """
     local_host = lens.here()
-    if mtu_bytes is None or local_host is None or local_host.datapath != "netdev":
+    if mtu_bytes is None or local_host is None or not local_host.is_userspace:
         return output(ofport)
     return output_cut(ofport, mtu_bytes + ETHERNET_HEADER_BYTES)

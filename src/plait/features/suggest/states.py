@@ -12,13 +12,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from plait.diagnose.connection import ConnectionCheck, first_packet
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.stand_ins import stand_in
 from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops, Refusal, latest
 from plait.intent import domain_groups
 from plait.intent.lookup.containers import PortLookup
-from plait.intent.lookup.reading import ViewReader
 from plait.intent.policy.expected_drops import read_expected
 from plait.intent.policy.workloads import groups_by_workload
 from plait.model.compose.applications import Application
@@ -97,6 +95,10 @@ async def _lasting(store: Store, reports: Iterable[HostDrops], project: str | No
     drops = latest((drop for drop in reported if project in (None, drop.project)), time.time())
     if not drops:
         return []
+    # Without drops, `plait status` needs no view and no simulation.
+    from plait.diagnose.connection import ConnectionCheck, first_packet
+    from plait.intent.lookup.reading import ViewReader
+
     port_of = _ReportedPorts(store).of
     candidates = [
         LastingDrop(
@@ -163,6 +165,8 @@ async def _refused_names(store: Store, reports: Iterable[HostDrops]) -> list[Obj
     refusals = latest((refusal for report in reports for refusal in report.refusals), time.time())
     if not refusals:
         return []
+    from plait.intent.lookup.reading import ViewReader
+
     ports, reading = _ReportedPorts(store), ViewReader(store)
     senders = [await ports.of(refusal.source, refusal.project) for refusal in refusals]
     await reading.groups({id for sender in senders for id in sender.groups})

@@ -3,6 +3,7 @@
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority, PriorityRange, Return, TableDeclaration, expired_fragment
 from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
+from plait.model.routing.host_uplink import GUARDED
 
 
 class ExitTable(TableDeclaration, table=Table.EXIT):
@@ -106,11 +107,7 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
 
     EXPIRED_FRAGMENT = expired_fragment()
     """An expired fragment that conntrack has appended to another packet is dropped."""
-    FORBIDDEN = Priority(
-        62000,
-        reason="endpoints may not reach the hosts' tunnels, their mesh,"
-        " or the private link of the host uplink",
-    )
+    FORBIDDEN = Priority(62000, reason=GUARDED)
     """On the host uplink, a new connection by GRE, or to a tunnel port, the border's BGP port or the host's
     SNAT address, is dropped."""
     REPLY_BY_TUNNEL = Priority(300)

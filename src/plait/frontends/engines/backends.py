@@ -119,11 +119,6 @@ async def _virtual_service(
     return await serving.find(intent, serving.virtual_name(of_swarm.service or "", network.name))
 
 
-def service_names(settings: ContainerSettings) -> set[str]:
-    """Return the names of the services that a container's labels declare."""
-    return set(filter(None, (own.service for own in (settings, *_services_of_features(settings)))))
-
-
 def _comparable(backend: Backend | None) -> object:
     declared = None if backend is None else backend.declared
     return declared and (declared.ports, declared.health, declared.readiness)
@@ -135,15 +130,7 @@ def _services_to_join(
     """Yield each service to join, with the endpoints one of which joins it."""
     if asked.settings.service is not None:
         yield from ((asked.settings, (endpoint,)) for endpoint in asked.endpoints)
-    yield from ((settings, asked.endpoints) for settings in _services_of_features(asked.settings))
-
-
-def _services_of_features(settings: ContainerSettings) -> Iterator[ContainerSettings]:
-    for name, text in settings.of_features:
-        try:
-            yield from labels.feature_label(name).services(text, settings)
-        except Invalid:
-            yield ContainerSettings()  # The store's turn reports the label.
+    yield from ((settings, asked.endpoints) for settings in labels.services_of_features(asked.settings))
 
 
 async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint, ...]) -> Backend | None:

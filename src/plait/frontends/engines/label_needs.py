@@ -18,9 +18,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 from plait.agent.frontend import Site
-from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Container
-from plait.frontends.engines.labels import ContainerSettings, feature_label
+from plait.frontends.engines.labels import ContainerSettings, feature_label, service_names
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, Stale, domain_groups
 from plait.intent.commit.transactions import Failed, Plan, carry_out

@@ -151,6 +151,20 @@ def feature_label(name: str) -> FeatureLabel:
     return cast(FeatureLabel, features.load(f"{OF_FEATURES[name]}.label:LABEL"))
 
 
+def service_names(settings: ContainerSettings) -> set[str]:
+    """Return the names of the services that a container's labels declare."""
+    return set(filter(None, (own.service for own in (settings, *services_of_features(settings)))))
+
+
+def services_of_features(settings: ContainerSettings) -> Iterator[ContainerSettings]:
+    """Yield the settings of each service that the labels of features declare."""
+    for name, text in settings.of_features:
+        try:
+            yield from feature_label(name).services(text, settings)
+        except Invalid:
+            yield ContainerSettings()  # The store's turn reports the label.
+
+
 def workload_of(labels: Mapping[str, str], name: str = "") -> str | None:
     """Return the `Port.workload` of a container with this name, and the labels of its `Identity`.
 

@@ -137,6 +137,10 @@ def addresses_of(host: LiveHost | None) -> set[str]:
     return {*GATEWAY.values(), *(() if host is None else (*host.vteps, *host.addresses))}
 
 
+GUARDED = "endpoints may not reach the hosts' tunnels, their mesh, or the private link of the host uplink"
+"""The reason that operators see for a connection that `is_closed`."""
+
+
 def is_closed(hosts: Iterable[LiveHost], protocol: Protocol, address: str, port: int) -> bool:
     """Return whether a connection goes to these hosts' tunnels or BGP, or past the host's private link."""
     if protocol is Protocol.TCP and port == BGP_PORT and any(host.border for host in hosts):

@@ -17,7 +17,6 @@ from plait.intent.errors import counted
 from plait.model.entities import KERNEL_FORWARDS, Problem
 from plait.model.health import fault_kinds
 from plait.model.messages import Message
-from plait.net.ovs.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
 from plait.operations.operation import Context, operation
 from plait.operations.results import Block, Columns, Result, Table
@@ -439,7 +438,7 @@ def _is_fast(host: HostOverview) -> str | None:
     live = host.state.live
     if live is None or not live.fast_path:
         return None
-    if live.datapath != USERSPACE and live.fast_path in ("off", KERNEL_FORWARDS):
+    if not live.is_userspace and live.fast_path in ("off", KERNEL_FORWARDS):
         return None
     return live.fast_path.partition(",")[0].partition(":")[0]
 

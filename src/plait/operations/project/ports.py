@@ -304,7 +304,6 @@ async def libvirt(context: Context, port: str, bridge: str) -> Result[LibvirtInt
     from plait.model.networks.libvirt import interface_xml
     from plait.model.view.records import Change
     from plait.model.view.view import View
-    from plait.net.ovs.vswitch.types import USERSPACE
 
     checks.device(bridge)
     intent, view = context.intent, View("")
@@ -319,7 +318,7 @@ async def libvirt(context: Context, port: str, bridge: str) -> Result[LibvirtInt
         found,
         bridge=bridge,
         mtu_bytes=view.mtu_bytes(await intent.networks.get(found.network)),
-        has_offloads=bool(hosts) and all(each.datapath != USERSPACE for each in hosts),
+        has_offloads=bool(hosts) and not any(each.is_userspace for each in hosts),
     )
     return Result(LibvirtInterface(name=found.name, id=found.id, xml=xml), xml.splitlines())
 
