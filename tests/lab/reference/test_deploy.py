@@ -1,11 +1,12 @@
 """`plait docker deploy`, with an untidy project whose visitor counts the requests that fail."""
 
+import re
 import shutil
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.lab.reference.releases import SERVE, api, server, shell, write
+from tests.lab.reference.releases import CHECK, SERVE, api, server, shell, write
 
 slow = pytest.mark.slow
 VISIT = "while :; do busybox timeout 5 wget -qO- http://{}/ || echo -n LOST; echo; busybox usleep 50000; done"
@@ -150,7 +151,12 @@ def test_each_ordinary_release_passes_and_leaves_nothing_to_do(h1):
     services = BASE
     for kind, changes in ORDINARY.items():
         write(h1, services := services | changes)
-        output = h1.deploy(DOCKER_BUILDKIT="0")
+        before, output = runs(h1), h1.deploy(DOCKER_BUILDKIT="0")
+        for name in {
+            name.removeprefix("notes-").split("-")[0] for name, _ in before.items() - runs(h1).items()
+        }:
+            assert name in changes, kind
+            assert re.search(f"^(rolling update of|stop and start) {name}", output, re.MULTILINE), kind
         assert "warning" not in output, kind
         assert "external: true" not in output, kind
     before = runs(h1)
@@ -160,6 +166,33 @@ def test_each_ordinary_release_passes_and_leaves_nothing_to_do(h1):
     jobs = {"notes-seed-1": "", "notes-migrate-1": ""}  # Each `up` runs them, and does not wait for them.
     assert runs(h1) | jobs == before | jobs
     assert visits(h1) == {"v1", "v2", "v3", "v4"}
+
+
+@slow
+def test_the_dependents_of_a_replaced_service_restart_only_if_they_demand_it(folders):
+    h1, follows = folders[0], {"depends_on": {"db": {"condition": "service_healthy", "restart": True}}}
+    db = server("sleep 2; echo $$V >/up; httpd -f -h /", volumes=["rows:/data"])
+    db["healthcheck"] = CHECK | {"test": ["CMD", "cat", "/up"], "start_period": "60s"}
+    reader = server("wget -qO- http://db/up || echo early; exec sleep 999", **follows)
+    services = BASE | {"api": api() | follows, "worker": reader, "cron": reader}
+    services["idle"] = server(depends_on=["db", "worker"])
+    write(h1, services | {"db": db | {"environment": {"V": "one"}}})
+    h1.deploy()
+    before = runs(h1)
+    write(h1, services | {"db": db | {"environment": {"V": "two"}}})
+    lines = {
+        "stop and start db, which has data",
+        "rolling update of api, as its depends_on demands",
+        "restart worker, which has no load balancer, as its depends_on demands",
+        "restart cron, which has no load balancer, as its depends_on demands",
+    }
+    assert lines <= {*h1.deploy("--dry-run").splitlines()}
+    assert runs(h1) == before
+    assert lines <= {*h1.deploy().splitlines()}
+    assert {name for name, _ in before.items() & runs(h1).items()} == {"notes-idle-1", "notes-visitor-1"}
+    for name in ("notes-worker-1", "notes-cron-1"):
+        assert h1.engine.docker("logs", name).split() == ["one", "two"]
+    assert visits(h1) == {"v1"}
 
 
 @slow

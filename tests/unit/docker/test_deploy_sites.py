@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 from tests.unit.docker.compose.world import BLANK, NETWORK, Instance, mounting
-from tests.unit.docker.test_deploy import project
+from tests.unit.docker.test_deploy import ROLLS, project
 
 from plait.docker.compose.facts import ClusterFacts
-from plait.docker.deploy import backends, deploying, sites
+from plait.docker.deploy import backends, changes, deploying, services, sites
 from plait.docker.deploy.judge import Answer, Finding, Verdict
 from plait.docker.deploy.notes import Notes
 from plait.docker.deploy.rollback import roll_back
@@ -55,7 +55,7 @@ class Host:
 def begin(monkeypatch):
     """Return a function that begins a deployment of all services on a host."""
 
-    def begin(host, *, runs_on=None, with_data=(), **services):
+    def begin(host, *, runs_on=None, with_data=(), **more):
         def inside(name, get):
             return Answer(get.args[0].name, host.statuses[name])
 
@@ -68,7 +68,7 @@ def begin(monkeypatch):
         )
         clients = SimpleNamespace(caller=caller, docker=lambda _: [*host.containers])
         cluster = ClusterFacts(host="h1", stored=BLANK, runs_on=runs_on or {})
-        watcher = Watcher(project(**{"web": WEB, "api": API} | services), clients, cluster)
+        watcher = Watcher(project(**{"web": WEB, "api": API} | more), clients, cluster)
         counts = {each.origin.service: 1 for each in host.containers}
         watcher.note_what_works(counts, asks=True)
         return Rollout(watcher, counts, [*host.containers], with_data, False)
@@ -173,3 +173,37 @@ def test_a_site_that_worked_before_an_interruption_still_counts(begin):
     watcher, plan = begin(host).watcher, SimpleNamespace(chosen=["web"], is_partial=False)
     deploying._begin(watcher, plan, Notes(former={"web": []}, answered={("web", "a.example")}), asks=True)
     assert [watcher.has_worked(each) for each in watcher.findings(host.containers, asks=True)] == [True]
+
+
+def needing(name, **how):
+    return {"depends_on": {name: how}}
+
+
+def test_a_change_reaches_only_the_dependents_that_demand_it(monkeypatch):
+    monkeypatch.setattr(services, "is_outdated", lambda _, one: one.origin.service == "db")
+    settings = {
+        "db": {},
+        "api": ROLLS | needing("db", restart=True),
+        "cron": needing("api", restart=True),
+        "idle": needing("db"),
+        "tap": {"network_mode": "service:db"},
+        "web": needing("idle", restart=True),
+    }
+    own = project([*map(container, settings)], **settings)
+    assert [*map(str, changes.plan(own, settings, {"shop-web-1": ["web.conf"]}).values())] == [
+        "stop and start db, which shares a namespace or its mounts",
+        "rolling update of api, as its depends_on demands",
+        "restart cron, which has no load balancer, as its depends_on demands",
+        "stop and start tap, which shares a namespace or its mounts",
+        "restart web, which has no load balancer, for its changed web.conf",
+    ]
+
+
+def test_no_up_replaces_a_service_together_with_its_dependents(begin, monkeypatch):
+    settings = {"db": {}, "api": needing("db"), "cache": needing("api"), "web": needing("cache")}
+    host = Host([*map(container, settings)], {})
+    rollout, ups = begin(host, **settings), []
+    monkeypatch.setattr(Rollout, "up", lambda _, names, *flags: ups.append((names, *flags)))
+    due = {name: changes.Change(name, changes.Way.REPLACE, ()) for name in ("db", "cache", "web")}
+    deploying._replace(rollout, due, dict(due))
+    assert ups == [(["db"], "--no-start"), (["cache"], "--no-start"), ([*settings], "--detach")]

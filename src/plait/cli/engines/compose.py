@@ -167,19 +167,20 @@ def deploy(session: Session, no_verify: bool, verify_only: bool, **given: Any) -
         cluster = session.run(partial(reading.read_cluster, project, host))
         if outcome is None:
             deploying.verify(Watcher(project, clients, cluster))
-        elif given["is_dry"]:
-            _send(session, outcome)
+            return
+        plan = outcome.plan
+        state = os.environ.get("PLAIT_STATE_DIR") or session.in_file("state_dir", str)[0]
+        notes = Path(state or "/var/lib/plait", "deployments", f"{project.config.name}.json")
+        watcher = Watcher(project.as_recorded_in(plan.placed or cluster.stored, host), clients, cluster)
+        if given["is_dry"]:
+            deploying.preview(watcher, plan, notes)
         else:
-            plan = outcome.plan
-            state = os.environ.get("PLAIT_STATE_DIR") or session.in_file("state_dir", str)[0]
-            notes = Path(state or "/var/lib/plait", "deployments", f"{project.config.name}.json")
-            watcher = Watcher(project.as_recorded_in(plan.placed or cluster.stored, host), clients, cluster)
             try:
                 deploying.deploy(watcher, plan, notes, verifies=not no_verify)
             except KeyboardInterrupt:
                 problem = "interrupted, so a version that is not judged may be serving"
                 raise Interrupted(f"{problem}: run the command again") from None
-            _send(session, mover.outcome(plan, cluster))
+        _send(session, mover.outcome(plan, cluster))
 
 
 def _run_as_root(session: Session) -> None:

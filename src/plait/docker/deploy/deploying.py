@@ -3,11 +3,13 @@
 Rule 1: the images and the migration come before any service that works is replaced.
 Rule 2: Compose replaces all that gets no rolling update, so a later `docker compose up` changes nothing.
 Rule 3: the steps follow from the present state, so a repeated command finishes an interrupted one.
+Rule 4: a dependency is replaced by an `up` without its dependents. Otherwise Compose 2.24 to 2.29 recreate
+them all (convergence.go, `setDependentLifecycle`). `--no-deps` won't do, because it changes their digests.
 """
 
 import fcntl
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -16,7 +18,8 @@ from plait.docker.compose import steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import services_of
 from plait.docker.compose.steps import Plan
-from plait.docker.deploy import mounted_files, services
+from plait.docker.deploy import changes, mounted_files, services
+from plait.docker.deploy.changes import Change, Way
 from plait.docker.deploy.images import get_images
 from plait.docker.deploy.judge import PATIENCE_S
 from plait.docker.deploy.notes import Former, Notes
@@ -24,7 +27,6 @@ from plait.docker.deploy.rollback import roll_back
 from plait.docker.deploy.rollout import Rollout
 from plait.docker.deploy.watching import Failure, Watcher
 from plait.model.checks import Invalid
-from plait.net.docker.containers import Container
 
 
 @contextmanager
@@ -56,6 +58,19 @@ def verify(watcher: Watcher) -> None:
     watcher.verify(names, patience_s=PATIENCE_S, asks=True)
 
 
+def preview(watcher: Watcher, plan: Plan, file: Path) -> None:
+    """Print the changes that follow from the present files and images."""
+    project = watcher.project
+    names = services.in_order(project.config, {*plan.chosen} - project.config.jobs)
+    with_data = [name for name in names if services.has_data(project, name)]
+    files = mounted_files.changes(
+        project, project.containers_of(names), Notes.read(file).runs, with_data=with_data
+    )
+    for change in changes.plan(project, names, files).values():
+        if change.old:
+            watcher.say(str(change))
+
+
 def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     """`plan`: the move's. `file` has the project's notes. `verifies`: the judge has the last word."""
     config, notes = watcher.project.config, Notes.read(file)
@@ -64,21 +79,19 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     get_images(watcher, {*plan.chosen, *here.intersection((*migrations, *config.jobs))})
     rollout = _begin(watcher, plan, notes, asks=verifies)
     changed = mounted_files.changes(watcher.project, rollout.before, notes.runs, with_data=rollout.with_data)
+    due = changes.plan(watcher.project, filter(rollout.counts.get, rollout.counts), changed)
     if verifies:
-        stateless = rollout.untouched(rollout.counts.keys() - rollout.with_data)
-        watcher.note_backends(
-            c for c in stateless if c.id in changed or services.is_outdated(watcher.project, c)
-        )
+        watcher.note_backends(c for name in due if name not in rollout.with_data for c in due[name].old)
     notes.answered = {(name, site) for name, site in watcher.worked if site}
     notes.write(file)
-    lasting, failure = "mounted files", None
+    lasting, failure, pending = "mounted files", None, dict(due)
     try:
         for name in migrations:
             if name not in here:
                 watcher.say(f"the migration {name} does not run on this host")
-            elif _migrate(rollout, name):
+            elif _migrate(rollout, name, pending):
                 lasting = "mounted files and the migration"
-        _restart(rollout, changed, rolled=_replace(rollout, changed))
+        _replace(rollout, due, pending)
         if not any(isinstance(step, steps.Schedule) for step in plan.steps):
             for step in steps.schedule(watcher.project, plan.here, [rollout.step([*rollout.counts])]):
                 watcher.say(str(step))
@@ -91,6 +104,10 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
         watcher.say(f"{lasting} stay new")
     rollout.name_unasked_sites()
     behind = {c.id: changed[c.id] for c in rollout.untouched(rollout.counts) if c.id in changed}
+    for name in sorted(rollout.with_data) if failure is None else ():
+        if files := changes.files_of(watcher.project.containers_of([name]), behind):
+            problem = f"service {name!r} has data, so it is not restarted for its changed {files}"
+            watcher.clients.caller.warn(f"{problem}: run 'docker compose restart {name}' if it needs that")
     runs = mounted_files.runs(
         watcher.project, rollout.counts, notes.runs, behind, with_data=rollout.with_data
     )
@@ -118,7 +135,7 @@ def _begin(watcher: Watcher, plan: Plan, notes: Notes, *, asks: bool) -> Rollout
     return Rollout(watcher, counts, project.containers_of(names), with_data, plan.is_partial)
 
 
-def _migrate(rollout: Rollout, name: str) -> bool:
+def _migrate(rollout: Rollout, name: str, pending: dict[str, Change]) -> bool:
     """Return whether it has run. The services that it needs start first, unless they work already."""
     watcher, config = rollout.watcher, rollout.watcher.project.config
     needs = services.needs(config, [name]).difference(services.migrations(config))
@@ -127,48 +144,59 @@ def _migrate(rollout: Rollout, name: str) -> bool:
         return False
     if down := [other for other in rollout.counts if other in needs and (other, "") not in watcher.worked]:
         watcher.say(f"start {', '.join(down)}")
+        _roll(rollout, first := {*down, *services.needs(config, down)}, pending)
+        _prepare(rollout, first, pending)
         rollout.up(down, "--detach")
         watcher.verify(down, patience_s=PATIENCE_S, asks=False)
     watcher.run_step(f"run {name}", "run", "--rm", "-T", "--no-deps", name)
     return True
 
 
-def _replace(rollout: Rollout, changed: Mapping[str, Sequence[str]]) -> list[str]:
-    """Return the services that got a rolling update. `changed`: the mounted files by container id."""
-    watcher, rolled = rollout.watcher, []
-    for name in filter(rollout.counts.get, rollout.counts):
-        own, has_data = rollout.untouched([name]), name in rollout.with_data
-        outdated = [container for container in own if services.is_outdated(watcher.project, container)]
-        old = [container for container in own if container in outdated or container.id in changed]
-        if old and not (obstacle := services.obstacle_to_rolling(watcher.project, name, has_data=has_data)):
-            why = "" if outdated else f", for its changed {_files_of(old, changed)}"
-            watcher.say(f"rolling update of {name}{why}")
-            rollout.roll(name, old)
-            rolled.append(name)
-        elif outdated or (old and not has_data):
-            watcher.say(f"stop and start {name}, which {obstacle}")
+def _roll(rollout: Rollout, names: Collection[str], pending: dict[str, Change]) -> None:
+    """Take the rolling updates of some services from `pending`, each after its dependencies."""
+    for name in [name for name in pending if name in names and pending[name].way is Way.ROLL]:
+        _prepare(rollout, services.needs(rollout.watcher.project.config, [name]), pending)
+        rollout.watcher.say(str(change := pending.pop(name)))
+        rollout.roll(name, change.old)
+
+
+def _replace(rollout: Rollout, due: Collection[str], pending: dict[str, Change]) -> None:
+    """Make the `pending` changes, and start the rest. `due`: the services for which a change was planned."""
+    watcher, config = rollout.watcher, rollout.watcher.project.config
+    _roll(rollout, rollout.counts, pending)
+    _prepare(rollout, services.needs(config, rollout.counts), pending)
+    for change in pending.values():
+        if change.old:
+            watcher.say(str(change))
     if rollout.counts:
         rollout.start_all()
-    return rolled
-
-
-def _restart(rollout: Rollout, changed: Mapping[str, Sequence[str]], *, rolled: Collection[str]) -> None:
-    """Restart the containers that Compose has left with former files, and those that must follow them."""
-    watcher, untouched = rollout.watcher, rollout.untouched(rollout.counts)
-    due = {c.origin.service for c in untouched if c.id in changed}.difference(rollout.with_data)
-    following = services.restarted_with(watcher.project.config, due.union(rolled))
+    kept = services_of(c for c in watcher.inspect(rollout.counts) if c.id in {b.id for b in rollout.before})
+    unforeseen = {*services_of(rollout.successors())}.difference(due, kept)
     for name in rollout.counts:
-        own = [container for container in untouched if container.origin.service == name]
-        files = _files_of(own, changed)
-        if name in following:
-            rollout.restart(own, "as its depends_on demands")
-        elif name in due:
-            rollout.restart([c for c in own if c.id in changed], f"for its changed {files}")
-        elif files:
-            problem = f"service {name!r} has data, so it is not restarted for its changed {files}"
-            watcher.clients.caller.warn(f"{problem}: run 'docker compose restart {name}' if it needs that")
+        if name in unforeseen:  # Such as a sidecar: see `services.is_outdated`.
+            watcher.say(f"Compose has stopped and replaced {name}")
+        elif name in pending:
+            rollout.restart(
+                [c for c in rollout.untouched([name]) if c.id in {o.id for o in pending[name].old}]
+            )
+        elif name in services.restarted_with(config, unforeseen) and (own := rollout.untouched([name])):
+            watcher.say(str(Change(name, Way.RESTART, own, "as its depends_on demands")))
+            rollout.restart(own)
     rollout.reload_nginx()
 
 
-def _files_of(containers: Collection[Container], changed: Mapping[str, Sequence[str]]) -> str:
-    return ", ".join(sorted({os.path.relpath(file) for c in containers for file in changed.get(c.id, ())}))
+def _prepare(rollout: Rollout, needs: Collection[str], pending: dict[str, Change]) -> None:
+    """Apply rule 4, and take these services from `pending`. The next `up` starts them by their conditions."""
+    config, names = rollout.watcher.project.config, [name for name in rollout.counts if name in needs]
+    taken = [pending.pop(name) for name in names if name in pending]
+    for change in reversed(taken):
+        if change.old:
+            rollout.watcher.say(str(change))
+        if change.way is Way.RESTART:
+            rollout.watcher.docker.run("stop", *(container.id for container in change.old))
+    left = {change.service for change in taken if change.way is Way.REPLACE}
+    left.update(name for name in names if services.shared_with(config.services[name]))
+    while left:
+        first = sorted(name for name in left if left.isdisjoint(services.needs(config, [name])))
+        rollout.up(first, "--no-start")
+        left.difference_update(first)

@@ -82,9 +82,6 @@ class Rollout:
         """Start a service's new containers beside the old ones, and remove those once the new ones work."""
         watcher, ids = self.watcher, {container.id for container in old}
         self.remove([container for container in watcher.inspect([name]) if not container.has_process])
-        needs = services.needs(watcher.project.config, [name]) & self.counts.keys()
-        if needs and not self.is_partial:
-            self.up(sorted(needs), "--no-start")  # The next call starts and awaits their new containers.
         try:
             self.up([name], "--detach", "--no-recreate", more=len(old))
             has_answered = any(site for service, site in watcher.worked if service == name)
@@ -122,7 +119,8 @@ class Rollout:
         is_safe = finding.status and not (_is_nginx(container) or container.origin.service in self.with_data)
         is_old = any(container.id == other.id for other in self.untouched([container.origin.service]))
         if restarts := is_old and bool(is_regression or is_safe):
-            self.restart([container], why)
+            self.watcher.say(f"restart {container.name} {why}")
+            self.restart([container])
         return restarts
 
     def name_unasked_sites(self) -> None:
@@ -151,9 +149,8 @@ class Rollout:
                 return True
         return False
 
-    def restart(self, containers: Collection[Container], why: str) -> None:
+    def restart(self, containers: Collection[Container]) -> None:
         for container in containers:
-            self.watcher.say(f"restart {container.name} {why}")
             self.watcher.docker.run("restart", container.id)
 
     def remove(self, containers: Collection[Container]) -> None:

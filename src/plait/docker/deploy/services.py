@@ -1,4 +1,4 @@
-"""Which services a deployment replaces in which way, and which it rolls back. Pure."""
+"""What a service's settings allow a deployment, and which services it rolls back. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 from graphlib import CycleError, TopologicalSorter
