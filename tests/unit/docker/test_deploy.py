@@ -108,9 +108,11 @@ def test_a_container_may_be_unhealthy_while_others_start():
     assert judge.of_container(container(health="unhealthy"), 110, patient_until=120).verdict is FALTERS
 
 
-def test_a_finding_names_the_container_and_its_end():
-    finding = judge.of_container(container("exited", ExitCode=137, OOMKilled=True), 110, patient_until=0)
-    assert str(finding) == "container shop-api-1 has run out of memory"
+@pytest.mark.parametrize("status", ["exited", "restarting"])
+@pytest.mark.parametrize(("code", "end"), [(137, "has run out of memory"), (1, "has exited with status 1")])
+def test_a_container_is_out_of_memory_only_if_its_first_process_was_killed(status, code, end):
+    ended = container(status, ExitCode=code, OOMKilled=True, FinishedAt="2020-01-01T00:00:00Z")
+    assert str(judge.of_container(ended, 110, patient_until=0)).startswith(f"container shop-api-1 {end}")
 
 
 @pytest.mark.parametrize(

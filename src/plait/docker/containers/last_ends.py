@@ -12,11 +12,10 @@ from collections.abc import Collection
 from signal import SIGKILL
 
 from plait.agent.replica.records import ReplicaRecords
-from plait.model.engines.container_records import SIGNALLED, End
+from plait.model.engines.container_records import KILLED, End
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import DockerEvent
 
-_KILLED = SIGNALLED + SIGKILL
 _OOM_BEFORE_S, _OOM_AFTER_S = 30, 1
 """Docker sends `die` only after it has removed the container's endpoints."""
 
@@ -35,8 +34,8 @@ class LastEnds:
 
     def note_event(self, id: str, event: DockerEvent, at: int) -> None:
         if event.action == "oom":
-            if (end := self._ends.get(id)) and end.exit_code == _KILLED and at - end.at <= _OOM_AFTER_S:
-                self._ends[id] = End(end.at, _KILLED, is_out_of_memory=True)
+            if (end := self._ends.get(id)) and end.exit_code == KILLED and at - end.at <= _OOM_AFTER_S:
+                self._ends[id] = End(end.at, KILLED, is_out_of_memory=True)
             self._oom_at[id] = at
         elif event.action == "start":
             self._oom_at.pop(id, None)
@@ -44,7 +43,7 @@ class LastEnds:
             self._oom_at[id] = 0
         elif event.action == "die" and (code := event.actor.attributes.get("exitCode", "")).isdecimal():
             oom_at = self._oom_at.pop(id, None)
-            is_fatal = oom_at is not None and int(code) == _KILLED and at - oom_at <= _OOM_BEFORE_S
+            is_fatal = oom_at is not None and int(code) == KILLED and at - oom_at <= _OOM_BEFORE_S
             self._ends[id] = End(
                 at, int(code), is_fatal, has_lost_process=oom_at is not None and not is_fatal
             )
@@ -52,7 +51,7 @@ class LastEnds:
     def of(self, container: Container) -> End | None:
         """Take an inspection, and return the container's last end."""
         end = self._ends.get(container.id)
-        if (shown := _shown_end(container)) and (end is None or end.at < shown.at):
+        if (shown := container.shown_end) and (end is None or end.at < shown.at):
             end = self._ends[container.id] = shown
         if container.has_process or container.state.oom_killed:
             self.save(container.id)
@@ -64,14 +63,3 @@ class LastEnds:
     def forget(self, id: str) -> None:
         self._ends.put(id, None)
         self._oom_at.pop(id, None)
-
-
-def _shown_end(container: Container) -> End | None:
-    """Return the last end as far as an inspection shows it. A failed start replaces the exit code, too."""
-    state = container.state
-    if (at := int(state.finished_at_s)) <= 0:
-        return None
-    if container.has_process or state.error:
-        return End(at)
-    is_fatal = state.oom_killed and state.exit_code == _KILLED
-    return End(at, state.exit_code, is_fatal, has_lost_process=state.oom_killed and not is_fatal)

@@ -74,8 +74,9 @@ def of_container(
     container: Container, now: float, *, patient_until: float, served_s: float = 0
 ) -> Finding | None:
     """Apply rules 1 and 2. Times are in seconds since 1970. `served_s`: how long its service had run."""
-    state = container.state
-    end = "has run out of memory" if state.oom_killed else f"has exited with status {state.exit_code}"
+    state, shown = container.state, container.shown_end
+    is_out_of_memory = shown is not None and shown.is_out_of_memory
+    end = "has run out of memory" if is_out_of_memory else f"has exited with status {state.exit_code}"
     if state.status == "restarting":
         verdict = Verdict.FAILS if state.has_started_after(patient_until) else Verdict.FALTERS
         return Finding(container, verdict, f"{end}, and keeps restarting")

@@ -26,6 +26,7 @@ SENDS_LOGS = "logs"
 TURN_ON_LOGS = "set remote_logs = true in /etc/plait/plait.toml {where} and restart its agent"
 SIGNALLED = 128
 """A process that a signal ends has this exit code, plus the signal's number."""
+KILLED = SIGNALLED + Signals.SIGKILL
 _SIGNALS = {SIGNALLED + signal: signal.name for signal in Signals}
 
 

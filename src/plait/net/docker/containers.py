@@ -15,6 +15,7 @@ import msgspec
 
 from plait.model.compose.applications import DataMount
 from plait.model.compose.service_data import is_data, source_name
+from plait.model.engines.container_records import KILLED, End
 from plait.model.engines.docker import INTERFACE_NAME, OVERRIDE_FILE
 from plait.net.docker.objects import EngineObject
 
@@ -250,6 +251,20 @@ class Container(EngineObject, frozen=True, kw_only=True):
     def has_process(self) -> bool:
         """Docker also calls a container running while it waits for its restart."""
         return self.state.status in ("running", "paused")
+
+    @property
+    def shown_end(self) -> End | None:
+        """The last end as far as an inspection shows it. A failed start replaces the exit code, too.
+
+        `OOMKilled` may concern any of its processes: see `docker/containers/last_ends.py`.
+        """
+        state = self.state
+        if (at := int(state.finished_at_s)) <= 0:
+            return None
+        if self.has_process or state.error:
+            return End(at)
+        is_fatal = state.oom_killed and state.exit_code == KILLED
+        return End(at, state.exit_code, is_fatal, has_lost_process=state.oom_killed and not is_fatal)
 
     @property
     def is_one_off(self) -> bool:
