@@ -267,10 +267,24 @@ def test_a_site_on_another_host_is_guarded_from_a_bad_backend_and_follows_a_good
     assert "answers 500 for backend:80" in h2.deploy(code=1)
     assert get(h1) == "v1"
     write(h2, behind_nginx("v2"))
-    assert "may still use the former address of api: run 'plait docker deploy' on host" in h2.deploy()
-    before = runs(h1)
-    assert "reload notes-web-1" in h1.deploy()
-    assert (get(h1), runs(h1)) == ("v2", before)
+    before, output = runs(h1), h2.deploy()
+    assert "stop and start api, which must keep its address, because the nginx of web on " in output
+    assert ("warning" in output, get(h1), runs(h1)) == (False, "v2", before)
+
+
+@slow
+def test_a_backend_rolls_under_an_nginx_on_another_host_that_names_its_load_balancer(folders):
+    h1, h2 = folders
+    services = {"web": nginx(depends_on=["api"]), "visitor": server(VISIT.format("web"), depends_on=["web"])}
+    for folder in folders:
+        folder.write({"nginx.conf": PROXY})
+        write(folder, services | {"api": api()})
+    h2.deploy("api")
+    h1.deploy("web", "visitor")
+    write(h2, services | {"api": api("v2")})
+    output = h2.deploy()
+    assert ("rolling update of api\n" in output, "warning" in output) == (True, False)
+    assert (get(h1), visits(h1)) == ("v2", {"v1", "v2"})
 
 
 @slow

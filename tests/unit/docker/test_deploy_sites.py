@@ -101,21 +101,32 @@ def test_no_request_goes_to_a_databases_port():
 
 
 @pytest.mark.parametrize(
-    ("text", "used", "remembered"),
+    ("text", "is_used", "rolls"),
     [
-        ("upstream a { server api:80; }", {"api", "db"}, ["api"]),
-        ("proxy_pass http://shop.plait.internal;", {"api", "db"}, []),
-        ("resolver 127.0.0.11; set $a api;", {"api", "db"}, []),
-        ("root /srv/api;", set(), []),
+        ("upstream a { server api:80; } proxy_pass http://a;", True, False),
+        ("resolver 127.0.0.11; proxy_pass http://api.plait.internal;", True, False),
+        ("fastcgi_pass ${BACKEND}:9000;", False, False),
+        ("upstream api { server shop:80; } proxy_pass http://api;", True, True),
+        ("upstream a { server api:80 resolve; } proxy_pass http://a;", True, True),
+        ("proxy_pass http://shop.plait.internal; # proxy_pass http://api;", True, True),
+        ("resolver 127.0.0.11; set $a api; proxy_pass http://$a;", True, True),
+        ("root /srv/api;", False, True),
     ],
 )
 @pytest.mark.parametrize("mounted", ["", "/site.conf"])
-def test_a_site_uses_the_services_that_its_configuration_names(text, used, remembered, mounted):
+def test_a_site_uses_the_services_that_its_configuration_names(text, is_used, rolls, mounted):
+    api = ROLLS | {"labels": {"plait.service": "shop:80"}, "depends_on": {"db": {}}}
+    api["networks"] = {"default": {"aliases": ["php"]}}
     with TemporaryDirectory(dir="/var/tmp") as folder:  # Nothing below /dev counts as a mount.
         Path(folder, "site.conf").write_text(text)
         web = WEB | {"depends_on": {}} | mounting(f"{folder}{mounted}:/etc/nginx:ro")
-        own = project(web=web, api={"labels": {"plait.service": "shop:80"}, "depends_on": {"db": {}}}, db={})
-        assert (backends.used_by(own, "web"), backends.remembered(own, "web", ["api"])) == (used, remembered)
+        web["environment"] = {"BACKEND": "php"} if "BACKEND" in text else {}
+        own = project([container("api", settings=api)], web=web, api=api, db={})
+        assert backends.used_by(own, "web") == ({"api", "db"} if is_used else set())
+        for hosts in ([], ["h2"]):
+            cluster = ClusterFacts(host="h1", stored=BLANK, runs_on={"web": hosts})
+            way = changes.plan(own, cluster, ["api"], {})["api"].way
+            assert (way is changes.Way.ROLL) is (rolls or not hosts)
 
 
 @pytest.mark.parametrize(
@@ -145,19 +156,25 @@ def test_a_site_that_has_lost_its_backend_is_refreshed_once(
 
 
 @pytest.mark.parametrize(
-    ("image", "number", "output"),
+    ("image", "balancer", "number", "output"),
     [
-        ("nginx", 2, "warning: the nginx of service 'web' may still use the former address of api: run"),
-        ("shop", 2, "not judged: the sites of web on h2"),
-        ("nginx", 1, ""),
+        (
+            "nginx",
+            "shop",
+            2,
+            ["warning: service 'api' has lost an address", "not judged: the sites of web on h2"],
+        ),
+        ("nginx", "api", 2, ["not judged: the sites of web on h2"]),
+        ("shop", "shop", 2, ["not judged: the sites of web on h2"]),
+        ("nginx", "shop", 1, []),
     ],
 )
-def test_the_sites_of_another_host_are_reported_after_a_replacement(begin, image, number, output):
-    host = Host([container("api")], {})
+def test_the_sites_of_another_host_are_reported_after_a_replacement(begin, image, balancer, number, output):
+    host = Host([container("api", settings={"labels": {"plait.service": f"{balancer}:80"}})], {})
     rollout = begin(host, runs_on={"web": ["h2"]}, web=WEB | {"image": image})
     host.containers = [container("api", number)]
     rollout.name_unasked_sites()
-    assert [line[: len(output)] for line in host.output] == [output] * bool(output)
+    assert [line.partition(",")[0] for line in host.output] == output
 
 
 def test_a_failed_site_brings_the_last_lines_of_the_replaced_containers(begin):
@@ -190,7 +207,8 @@ def test_a_change_reaches_only_the_dependents_that_demand_it(monkeypatch):
         "web": needing("idle", restart=True),
     }
     own = project([*map(container, settings)], **settings)
-    assert [*map(str, changes.plan(own, settings, {"shop-web-1": ["web.conf"]}).values())] == [
+    cluster = ClusterFacts(host="h1", stored=BLANK)
+    assert [*map(str, changes.plan(own, cluster, settings, {"shop-web-1": ["web.conf"]}).values())] == [
         "stop and start db, which shares a namespace or its mounts",
         "rolling update of api, as its depends_on demands",
         "restart cron, which has no load balancer, as its depends_on demands",

@@ -2,6 +2,8 @@
 
 Rule 1: a site uses the services that it depends on, and those that its variables or configuration name.
 Rule 2: a used service is asked at the TCP ports of its `plait.service`, but not at those of a database.
+Rule 3: a service whose addresses an nginx on another host keeps is not rolled. A container that is replaced
+under its name gets its former address (`driver/endpoints.py`), unlike one that starts beside it.
 """
 
 import re
@@ -49,14 +51,35 @@ def unasked(project: Project, cluster: ClusterFacts, deployed: Collection[str]) 
         yield from ((front, host) for host in sorted({*cluster.live_hosts(front), *here}))
 
 
-def remembered(project: Project, front: str, names: Collection[str]) -> list[str]:
-    """Return those of some services whose containers' addresses a site's nginx may keep."""
-    text = _settings(project, front)
-    is_nginx = "nginx" in project.config.services[front].image or re.search(r"\b(proxy|\w+gi)_pass\s", text)
-    if not is_nginx or re.search(r"^[^#\n]*\bresolver\s", text, re.MULTILINE):
-        return []
-    used = used_by(project, front).intersection(names)
-    return sorted(name for name in used if f"{_balancer(project, name)}.plait.internal" not in text)
+def remembered(project: Project, cluster: ClusterFacts, name: str, own: Collection[Container]) -> str:
+    """Return why another host needs the present addresses of a service's containers; "" if none does.
+
+    There, a load balancer's name has the load balancer's address (`features/dns/resolver/docker_search.py`).
+    """
+    aliases = (
+        a for end in project.config.services[name].networks.values() for a in (end or {}).get("aliases", ())
+    )
+    balancers = {c.labels.get(SERVICE, "").partition(":")[0] for c in own}
+    names = {name, *aliases} - balancers
+    for front in sorted(project.config.services.keys() - {name}):
+        if (hosts := cluster.live_hosts(front)) and (used := names & _resolved_once(project, front)):
+            return f"the nginx of {front} on {', '.join(sorted(hosts))} resolves {min(used)!r} only once"
+    return ""
+
+
+def _resolved_once(project: Project, front: str) -> set[str]:
+    """Return the names that an nginx resolves only when it reads its configuration.
+
+    Source: nginx.org/en/docs/http, `proxy_pass` and `server`. If that is in its image, its variables and its
+    `depends_on` count. The official image fills its templates from the container's variables.
+    """
+    text, service = re.sub("#.*", "", _settings(project, front)), project.config.services[front]
+    if not re.search(r"_pass\s", text):
+        return {*service.depends_on, *judge.HOST_NAME.findall(text)} if "nginx" in service.image else set()
+    text = re.sub(r"\$\{?(\w+)\}?", lambda found: service.environment.get(found[1]) or found[0], text)
+    passed = {*re.findall(r"_pass\s+(?:\w+://)?([\w-]+)[^;$]*;", text)}
+    servers = re.findall(r"\bserver\s+([\w-]+)(?![^;]*\bresolve\b)", text)
+    return passed.difference(re.findall(r"\bupstream\s+([\w-]+)", text)).union(servers)
 
 
 def _balancer(project: Project, name: str) -> str:

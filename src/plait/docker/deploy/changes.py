@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from plait.docker.compose.facts import Project
-from plait.docker.deploy import services
+from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.deploy import backends, services
 from plait.net.docker.containers import Container
 
 
@@ -34,7 +34,9 @@ class Change(NamedTuple):
         return ", ".join(filter(None, parts))
 
 
-def plan(project: Project, names: Iterable[str], files: Mapping[str, Sequence[str]]) -> dict[str, Change]:
+def plan(
+    project: Project, cluster: ClusterFacts, names: Iterable[str], files: Mapping[str, Sequence[str]]
+) -> dict[str, Change]:
     """`names` follow their dependencies. `files`: the changed mounted files by container id."""
     changes: dict[str, Change] = {}
     for name in names:
@@ -46,6 +48,8 @@ def plan(project: Project, names: Iterable[str], files: Mapping[str, Sequence[st
         due = [c for c in own if c in outdated or follows or (c.id in files and not has_data)]
         if old := [container for container in due if container.has_process]:
             obstacle = services.obstacle_to_rolling(project, name, has_data=has_data)
+            if not obstacle and (why := backends.remembered(project, cluster, name, old)):
+                obstacle = f"must keep its address, because {why}"
             way = Way.ROLL if not obstacle else Way.REPLACE if outdated else Way.RESTART
             cause = "as its depends_on demands" if follows else f"for its changed {files_of(old, files)}"
             changes[name] = Change(name, way, old, "" if outdated else cause, obstacle)

@@ -66,7 +66,7 @@ def preview(watcher: Watcher, plan: Plan, file: Path) -> None:
     files = mounted_files.changes(
         project, project.containers_of(names), Notes.read(file).runs, with_data=with_data
     )
-    for change in changes.plan(project, names, files).values():
+    for change in changes.plan(project, watcher.cluster, names, files).values():
         if change.old:
             watcher.say(str(change))
 
@@ -79,7 +79,7 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     get_images(watcher, {*plan.chosen, *here.intersection((*migrations, *config.jobs))})
     rollout = _begin(watcher, plan, notes, asks=verifies)
     changed = mounted_files.changes(watcher.project, rollout.before, notes.runs, with_data=rollout.with_data)
-    due = changes.plan(watcher.project, filter(rollout.counts.get, rollout.counts), changed)
+    due = changes.plan(watcher.project, watcher.cluster, filter(rollout.counts.get, rollout.counts), changed)
     if verifies:
         watcher.note_backends(c for name in due if name not in rollout.with_data for c in due[name].old)
     notes.answered = {(name, site) for name, site in watcher.worked if site}

@@ -126,19 +126,19 @@ class Rollout:
     def name_unasked_sites(self) -> None:
         """Report the sites that the replaced services may have broken, and that this deployment can't ask."""
         watcher, new = self.watcher, self.successors()
-        now = watcher.project.own
-        moved = {name for name in services_of(new) if _addresses(self.before, name) - _addresses(now, name)}
+        for name in services_of(new):
+            old = [c for c in self.before if c.origin.service == name]
+            is_moved = _addresses(old) - _addresses(watcher.project.containers_of([name]))
+            if is_moved and (why := backends.remembered(watcher.project, watcher.cluster, name, old)):
+                problem = f"service {name!r} has lost an address, and {why}"
+                watcher.clients.caller.warn(f"{problem}: run 'plait docker deploy' there now")
         for front, host in backends.unasked(watcher.project, watcher.cluster, self.counts) if new else ():
-            if names := ", ".join(backends.remembered(watcher.project, front, moved)):
-                problem = f"the nginx of service {front!r} may still use the former address of {names}"
-                watcher.clients.caller.warn(f"{problem}: run 'plait docker deploy' on host {host!r} now")
-            else:
-                watcher.say(f"not judged: the sites of {front} on {host}")
+            watcher.say(f"not judged: the sites of {front} on {host}")
 
     def reload_nginx(self) -> None:
         """nginx resolves the names in its configuration only when it reads that. A reload loses nothing."""
         last_start = max((container.state.started_at_s for container in self.successors()), default=0)
-        for container in self.watcher.project.containers_of(self.counts):
+        for container in self.watcher.project.own:
             if container.has_process and container.state.started_at_s < last_start:
                 self._reload(container)
 
@@ -163,5 +163,5 @@ def _is_nginx(container: Container) -> bool:
     return "nginx" in (container.path.rpartition("/")[2], *(container.args or ()))
 
 
-def _addresses(containers: Collection[Container], name: str) -> set[str]:
-    return {end.address or end.address_v6 for c in containers if c.origin.service == name for end in c.joined}
+def _addresses(containers: Collection[Container]) -> set[str]:
+    return {end.address or end.address_v6 for container in containers for end in container.joined} - {""}
