@@ -115,14 +115,13 @@ def test_each_bad_release_fails_and_leaves_the_former_one_serving(h1):
     before = runs(h1)
     h1.write({"Dockerfile": "FROM lab\nRUN exit 1"})
     for kind, (services, reason) in BAD.items():
-        if kind == "closed port":  # Its health check passes, so the load balancer uses it.
-            assert visits(h1) == {"v1"}
         write(h1, BASE | services)
         assert reason in h1.deploy("--remove-orphans", code=1, DOCKER_BUILDKIT="0"), kind
         assert runs(h1) | {"worker": ""} == before | {"worker": ""}, kind
         assert h1.engine.docker("exec", "worker", "busybox", "pidof", "sleep") == "1", kind
     write(h1, BASE)
     h1.deploy("--verify-only")
+    assert visits(h1) == {"v1"}
 
 
 ORDINARY = {

@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 from tests.unit.agent.scene import on_each_state
+from tests.unit.docker.test_health import inspected
 from tests.unit.frontends.sites import site_of
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
+from plait.model.services import Readiness
 from plait.net.http.unix_http import HttpError
 from plait.store.memory import MemoryStore
 
@@ -97,3 +99,18 @@ async def test_a_container_is_inspected_again_until_its_first_check_after_a_paus
     dockerd.answers.put_nowait(ConnectionResetError("asked again"))
     while "asked again" not in await dockerd.next_state():
         pass
+
+
+async def test_a_deployment_keeps_a_container_drained_until_its_next_call(tmp_path: Path) -> None:
+    site = site_of(
+        Config(host="h1", state_dir=tmp_path), MemoryStore(), Engine("h1"), ask_docker=Dockerd().ask
+    )
+    plugin, due = DockerPlugin(site, Attachments(site)), []
+    plugin._follower._inspect_later = due.append
+    for project, ids, readiness, inspections in (
+        ("shop", ["c"], Readiness.STOPPING, ["c"]),
+        ("other", [], Readiness.STOPPING, ["c"]),
+        ("shop", [], Readiness.READY, ["c", "c"]),
+    ):
+        await plugin.handlers()["hold"]({"project": project, "ids": ids})
+        assert (plugin._follower._readiness(inspected()), due) == (readiness, inspections)

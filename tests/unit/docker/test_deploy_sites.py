@@ -1,6 +1,7 @@
 """A deployment's dealings with the sites and the services behind them, on a model of Docker."""
 
 import dataclasses
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -222,6 +223,25 @@ def test_no_up_replaces_a_service_together_with_its_dependents(begin, monkeypatc
     host = Host([*map(container, settings)], {})
     rollout, ups = begin(host, **settings), []
     monkeypatch.setattr(Rollout, "up", lambda _, names, *flags: ups.append((names, *flags)))
+    monkeypatch.setattr(Rollout, "hold", lambda *_: None)
     due = {name: changes.Change(name, changes.Way.REPLACE, ()) for name in ("db", "cache", "web")}
     deploying._replace(rollout, due, dict(due))
     assert ups == [(["db"], "--no-start"), (["cache"], "--no-start"), ([*settings], "--detach")]
+
+
+@pytest.mark.parametrize("status", [200, 500])
+def test_a_new_container_is_held_from_before_its_start_until_it_has_answered(begin, monkeypatch, status):
+    site = {"labels": {"plait.http": "a.example:80"}}
+    host = Host([old := container("api", settings=site)], {"shop-api-1": 200, "shop-api-2": status})
+    rollout, steps = begin(host, api=site), host.commands
+
+    def up(_, names, flag, *flags, more):
+        host.containers = [old, container("api", 2, settings=site)]
+        steps.append(flag)
+
+    monkeypatch.setattr(Rollout, "up", up)
+    monkeypatch.setattr(Rollout, "hold", lambda _, ids: steps.append(ids))
+    with suppress(Failure):
+        rollout.roll("api", [old])
+    end = [[], ("stop", "shop-api-1")] if status == 200 else [("stop", "shop-api-2")]
+    assert steps[:-1] == ["--no-start", ["shop-api-2"], "--detach", *end]

@@ -83,6 +83,8 @@ class ContainerFollower:
         """The containers that Docker has connected for a start that is not finished."""
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
+        self._held: dict[str, frozenset[str]] = {}
+        """By Compose project, the new containers that a deployment has not judged yet."""
         self._postponed: set[str] = set()
         """The containers whose inspection waits until Docker takes connections again."""
         self._created: set[str] = set()
@@ -229,11 +231,19 @@ class ContainerFollower:
             members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
             self._reconciler.put_later(replace(record, members=tuple(members)))
 
+    def hold(self, project: str, ids: frozenset[str]) -> None:
+        """Keep these containers of a Compose project drained, in place of those of the last call."""
+        for id in ids ^ self._held.pop(project, frozenset()):
+            self._inspect_later(id)
+        if ids:
+            self._held[project] = ids
+
     def _readiness(self, container: Container) -> Readiness:
         if not container.state.is_healthy:
             return Readiness.UNREADY
         is_stopping = not container.stop_signals.isdisjoint(self._signals.get(container.id, ()))
-        return Readiness.STOPPING if is_stopping else Readiness.READY
+        is_held = container.id in self._held.get(container.origin.project, ())
+        return Readiness.STOPPING if is_stopping or is_held else Readiness.READY
 
     def _view_changed(self, dirty: set[Key]) -> None:
         """Inspect the containers that have lost a port, or for which a changed router may be a problem."""

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from plait.docker.adoption.facts import ask_agent
 from plait.docker.compose import steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import services_of
@@ -83,15 +84,24 @@ class Rollout:
         watcher, ids = self.watcher, {container.id for container in old}
         self.remove([container for container in watcher.inspect([name]) if not container.has_process])
         try:
+            self.up([name], "--no-start", "--no-recreate", more=len(old))
+            self.hold([c.id for c in watcher.inspect([name]) if c.id not in ids])
             self.up([name], "--detach", "--no-recreate", more=len(old))
             has_answered = any(site for service, site in watcher.worked if service == name)
             watcher.verify([name], patience_s=0, asks=has_answered, but=ids)
         except Invalid:
             self.remove([container for container in watcher.inspect([name]) if container.id not in ids])
             raise
+        self.hold([])
         self.reload_nginx()
         self.remove(old)
         self.reload_nginx()
+
+    def hold(self, ids: Sequence[str]) -> None:
+        """Let only these containers of the project get no requests while their load balancers have others."""
+        caller, name = self.watcher.clients.caller, self.watcher.project.config.name
+        with suppress(Invalid):  # The host may have no agent.
+            caller.wait(ask_agent(caller.agent_socket, "hold", project=name, ids=ids))
 
     def verify(self, names: Collection[str]) -> None:
         """Judge some services."""

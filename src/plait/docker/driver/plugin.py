@@ -76,6 +76,11 @@ _VIA = 0
 """The type of a static route that has a next hop."""
 
 
+class _Held(msgspec.Struct, frozen=True):
+    project: str
+    ids: frozenset[str]
+
+
 def swarm_socket(config: Config) -> Path:
     """Return the socket that a swarm's plugin uses, beside the agent's own socket."""
     return Path(config.socket).with_name("swarm.sock")
@@ -126,7 +131,12 @@ class DockerPlugin(Part):
         }
 
     def handlers(self) -> Mapping[str, Handler]:
-        return {"moved": self._note_move}
+        return {"moved": self._note_move, "hold": self._hold}
+
+    async def _hold(self, request: dict[str, Any]) -> None:
+        """Answer the call of `plait docker deploy`. Raises NotNow."""
+        held = read_call("hold", request, _Held)
+        self._follower.hold(held.project, held.ids)
 
     async def _note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""
