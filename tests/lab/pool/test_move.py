@@ -80,6 +80,7 @@ def test_a_project_is_deployed_and_rolled_back(lab, tmp_path):
     services = {"api": api(), "worker": server()}
     write(h1, services)
     h1.compose("up", "-d")
+    assert "stop and start" not in h1.deploy("--dry-run")
     h1.deploy()
     write(h1, {"api": api("v2"), "worker": server("exit 1")})
     assert "rolling update of api" in h1.deploy(code=1)

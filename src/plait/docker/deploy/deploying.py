@@ -11,8 +11,10 @@ import fcntl
 import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from plait.docker.compose import steps
 from plait.docker.compose.executor import Executor
@@ -62,6 +64,10 @@ def preview(watcher: Watcher, plan: Plan, file: Path) -> None:
     """Print the changes that follow from the present files and images."""
     project = watcher.project
     names = services.in_order(project.config, {*plan.chosen} - project.config.jobs)
+    with NamedTemporaryFile("w", suffix=".yaml") as override:  # A dry run has not written that file.
+        print(plan.override, file=override, flush=True)
+        compose = watcher.clients.compose.with_options(f"--file={override.name}")
+        project = replace(project, hashes=compose.hashes(*names))
     with_data = [name for name in names if services.has_data(project, name)]
     files = mounted_files.changes(
         project, project.containers_of(names), Notes.read(file).runs, with_data=with_data
