@@ -144,9 +144,11 @@ class ConnectionCheck:
         chosen = self.route_packet(sender, attempt.source, attempt.target) if routing is None else routing
         return self._follow_packet(sender, attempt, chosen, attempt.source, Direction.EGRESS)
 
-    def answer(self, answerer: Port, attempt: Attempt) -> Passage:
-        """Follow the answer of `answerer`."""
-        routing = self.route_packet(answerer, attempt.target, attempt.source)
+    def answer(
+        self, answerer: Port, attempt: Attempt, *, routing: tuple[FirstHop, PacketPath] | None = None
+    ) -> Passage:
+        """Follow the answer of `answerer`; `routing`: its path, if that is known already."""
+        routing = routing or self.route_packet(answerer, attempt.target, attempt.source)
         back = self._follow_packet(answerer, attempt, routing, attempt.target, Direction.INGRESS)
         left = back.leaving
         if left is None or comes_back_in(self._stored, left, attempt.target, attempt.source):
@@ -164,8 +166,11 @@ class ConnectionCheck:
         reason = self._unready.get(port.id) or self._answer_denial(port, Direction.INGRESS, attempt)
         return Arrival(port, judgement, reason)
 
-    def ingress(self, sender: Port, receiver: Port, attempt: Attempt) -> Judgement:
-        """Return the receiver's verdict on a first packet, also on one that the sender's groups drop."""
+    def ingress(self, sender: Port | None, receiver: Port, attempt: Attempt) -> Judgement:
+        """Return the receiver's verdict on a first packet, also on one that the sender's groups drop.
+
+        Without `sender`, only the groups of the source address's holders count, as on arrival.
+        """
         return self._judge_port(receiver, Direction.INGRESS, attempt, peer=sender)
 
     def denial(self, sender: Port | None, receiver: Port | None, attempt: Attempt) -> str:
@@ -269,7 +274,7 @@ class ConnectionCheck:
         """Return the path of a packet by routing alone, without policy."""
         if is_foreign(sender) and uses_border(self._stored):
             return FirstHop(), self.from_border(self._stored.networks[sender.network], source, target)
-        is_neighbour = (sender.network, target) in self._ports_by_address
+        is_neighbour = bool(self.holders([(sender.network, target)]))
         hop = first_hop(
             sender,
             source,
@@ -288,7 +293,7 @@ class ConnectionCheck:
         if hop.machine and is_neighbour:
             return hop, PacketPath(hops=((sender.network, target),))
         home = self.home_in_vrf(sender.network, target) if hop.machine else None
-        if home is not None and (home, target) in self._ports_by_address:
+        if home is not None and self.holders([(home, target)]):
             note = f"via {hop.machine}, a router on the physical network that Plait does not know"
             return msgspec.structs.replace(hop, note=note), PacketPath(hops=((home, target),))
         if hop.machine:
@@ -331,7 +336,11 @@ class ConnectionCheck:
 
     def holders(self, addresses: Iterable[tuple[str, str]]) -> list[Port]:
         """The ports that have one of these (network, address)."""
-        by_id = {port.id: port for address in addresses for port in self._ports_by_address.get(address, ())}
+        by_id = {
+            port.id: port
+            for network, address in addresses
+            for port in self._ports_by_address.get(address, {}).get(network, ())
+        }
         return list(by_id.values())
 
     def _follow_packet(
@@ -423,15 +432,15 @@ class ConnectionCheck:
         return f"{reason}, and {exit_refusal(self._stored, sender, path, shared) or quiet}"
 
     @cached_property
-    def _ports_by_address(self) -> Mapping[tuple[str, str], Sequence[Port]]:
-        """The ports that have an address, or announce it (address pairs), by (network, address)."""
+    def _ports_by_address(self) -> Mapping[str, Mapping[str, Sequence[Port]]]:
+        """The ports that have an address, or announce it (address pairs), by address and network."""
         announced: dict[tuple[str, str], set[str]] = {}
         for claim in self._stored.claims:
             announced.setdefault((claim.network, claim.port), set()).update(claim.ips)
-        holders: dict[tuple[str, str], list[Port]] = {}
+        holders: dict[str, dict[str, list[Port]]] = {}
         for port in self._stored.ports.values():
             for address in {*port.ips, *announced.get((port.network, port.id), ())}:
-                holders.setdefault((port.network, address), []).append(port)
+                holders.setdefault(address, {}).setdefault(port.network, []).append(port)
         return holders
 
     def _answer_denial(self, port: Port, direction: Direction, attempt: Attempt) -> str:
@@ -461,8 +470,9 @@ class ConnectionCheck:
         other = attempt.other(direction)
         members = set(() if peer is None else peer.groups)
         near = () if is_outside else self._topology.joined(port.network)
-        for network in filter(None, (*near, self.home_in_vrf(port.network, other))):
-            for holder in self._ports_by_address.get((network, other), ()):
+        in_vrf = self.home_in_vrf(port.network, other)
+        for network, holders in self._ports_by_address.get(other, {}).items():
+            for holder in holders if network in near or network == in_vrf else ():
                 if holder.id not in self._unready:
                     members.update(confined.groups_of(self._stored, holder, seen_by=port.host))
         own = (
@@ -477,10 +487,14 @@ class ConnectionCheck:
             sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names, own),
         )
 
+    def rules_of(self, groups: Iterable[str]) -> list[Rule]:
+        """Return the rules of security groups."""
+        return [rule for id in groups for rule in self._rules.get(id, ())]
+
     def _groups_and_rules(self, port: Port) -> tuple[list[Group], list[Rule]]:
         """Return the security groups of a port, and their rules."""
         groups = [self._stored.groups[id] for id in port.groups if id in self._stored.groups]
-        return groups, [rule for id in port.groups for rule in self._rules.get(id, ())]
+        return groups, self.rules_of(port.groups)
 
     def denied(self, judgement: Judgement) -> str:
         """Return which rule or default denies it, in words; "" when it is allowed."""

@@ -98,15 +98,28 @@ def test_a_port_of_another_project_is_only_an_address(world, monkeypatch) -> Non
 def test_senders_that_are_alike_are_judged_once(world, monkeypatch) -> None:
     asked, request = set(), ConnectionCheck.request
 
-    def counted(check, sender, attempt):
+    def counted(check, sender, attempt, **options):
         asked.add(sender.name)
-        return request(check, sender, attempt)
+        return request(check, sender, attempt, **options)
 
     monkeypatch.setattr(ConnectionCheck, "request", counted)
     lines(world, "port create e --network web --host h1 --group clients")
     say_up(world, "e")
     assert lines(world, "who d -q") == ["a", "e"]
     assert len(asked & {"a", "e"}) == 1
+
+
+def test_a_pair_of_addresses_is_routed_once_and_only_if_the_receiver_admits_it(world, monkeypatch) -> None:
+    routed, route_packet = [], ConnectionCheck.route_packet
+
+    def counted(check, sender, source, target):
+        routed.append((sender.name, source, target))
+        return route_packet(check, sender, source, target)
+
+    monkeypatch.setattr(ConnectionCheck, "route_packet", counted)
+    lines(world, "rule add clients --egress --deny --protocol tcp --port 22")
+    assert lines(world, "who d -q") == ["a"]
+    assert sorted(name for name, _, _ in routed) == ["a", "a", "d", "d"]
 
 
 def add_rule(plait, rng: random.Random) -> None:

@@ -7,7 +7,7 @@ Rules treat all packets of one kind alike, so one attempt answers for a whole ra
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from functools import partial
+from functools import cache
 from itertools import pairwise, product
 from typing import NamedTuple
 
@@ -137,10 +137,8 @@ def sources(
                 # The address is a member of the groups of all its holders.
                 alike = (sender.id, source, target)
             if alike not in answers:
-                groups = {*sender.groups, *receiver.groups}
-                rules = [rule for rule in stored.rules.values() if rule.group in groups]
-                admits = partial(_judge_traffic, check, (sender, source), (receiver, target))
-                answers[alike] = allowed(list(kinds(rules, family, only)), admits)
+                among = list(kinds(check.rules_of({*sender.groups, *receiver.groups}), family, only))
+                answers[alike] = _allowed_between(check, (sender, source), (receiver, target), among)
             if answers[alike]:
                 yield AllowedSender(sender, source, target, answers[alike])
 
@@ -154,17 +152,25 @@ def addresses_of(stored: Stored) -> dict[str, list[str]]:
     return addresses
 
 
-def _judge_traffic(
-    check: ConnectionCheck, start: tuple[Port, str], end: tuple[Port, str], traffic: Traffic
-) -> Judgement | None:
-    """Return the receiver's verdict if the first packet arrives and its answer comes back."""
+def _allowed_between(
+    check: ConnectionCheck, start: tuple[Port, str], end: tuple[Port, str], among: Sequence[Traffic]
+) -> tuple[Allowed, ...]:
+    """Return the kinds whose first packet arrives, and whose answer comes back."""
     (sender, source), (receiver, target) = start, end
-    attempt = traffic.attempt(source, target)
-    there = check.request(sender, attempt)
-    arrival = next((arrival for arrival in there.arrivals if arrival.port.id == receiver.id), None)
-    if arrival is None or not there.passes or not check.answer(receiver, attempt).passes:
-        return None
-    return arrival.judgement
+    way_there = cache(lambda: check.route_packet(sender, source, target))
+    way_back = cache(lambda: check.route_packet(receiver, target, source))
+
+    def admits(traffic: Traffic) -> Judgement | None:
+        attempt = traffic.attempt(source, target)
+        # The receiver's rules come first, because they refuse most attempts, and need no route.
+        verdict = check.ingress(None, receiver, attempt)
+        if not verdict.is_allowed:
+            return None
+        there = check.request(sender, attempt, routing=way_there())
+        arrives = there.passes and any(arrival.port.id == receiver.id for arrival in there.arrivals)
+        return verdict if arrives and check.answer(receiver, attempt, routing=way_back()).passes else None
+
+    return allowed(among, admits)
 
 
 class _Prefixes:
