@@ -30,7 +30,7 @@ from plait.flows.clauses import merge_clauses
 from plait.flows.flow import Flow, Group, Meter, MeterKey
 from plait.flows.pipeline import table_name
 from plait.model.entities import Port
-from plait.model.view.indexes import Readers
+from plait.model.view.indexes import Readers, slot_and_policy
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, Observed
 from plait.model.view.view import CONJUNCTION, View
@@ -90,7 +90,9 @@ def cookie(app: int, owner: Key) -> int:
 
 @lru_cache(maxsize=1)  # The apps of an owner run one after the other.
 def _digest(owner: Key) -> int:
-    return int.from_bytes(blake2b(f"{owner.kind}/{owner.id}".encode(), digest_size=5).digest(), "big")
+    # A slot has one cookie in all policies. Another one would make an upgrade replace its flows.
+    id = slot_and_policy(owner.id)[0] if owner.kind == "slot" else owner.id
+    return int.from_bytes(blake2b(f"{owner.kind}/{id}".encode(), digest_size=5).digest(), "big")
 
 
 def app_of(cookie: int) -> int | None:

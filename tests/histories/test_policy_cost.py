@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterable, Sequence
+from itertools import chain, permutations
 
 import pytest
 from msgspec.structs import replace
@@ -231,3 +232,30 @@ def test_a_member_that_changes_while_its_clauses_wait_is_compiled_whole(is_rule_
         waiting |= agent.compiler.affected(dirty | agent.view.apply(renumber(agent.view, dirty)))
     agent.compiler.run(waiting)
     assert agent.compiler.flows == compile_all(agent.view).flows
+
+
+def project(number: int) -> list[ViewRecord]:
+    """Two groups with a port each, which allow each other on one TCP port, and everybody on another."""
+    records: list[ViewRecord] = []
+    for ofport, (group, other) in enumerate(permutations((f"a{number}", f"b{number}")), 2 + 2 * number):
+        rules = (rule(0, remote_group=other), rule(1))
+        records += (replace(each, id=f"{group}-{each.id}", group=group) for each in rules)
+        records += (Group(id=group, name=group), *own_port(ofport, group))
+    return records
+
+
+def test_one_more_project_costs_the_same_beside_few_and_many_with_the_same_rules() -> None:
+    few, many = (Agent([*BASE, *chain.from_iterable(map(project, range(count)))]) for count in (3, 30))
+    assert calls(many, project(100)) < 1.1 * calls(few, project(100))
+    assert many.compiled == few.compiled
+    for agent in (few, many):
+        agent.hear([], gone=project(1))
+    assert many.compiled == few.compiled
+    assert many.compiler.flows == compile_all(many.view).flows
+
+
+def test_a_slot_has_the_cookie_of_the_last_release_in_all_policies() -> None:
+    flows = Agent([*BASE, *project(0)]).compiler.flows.values()
+    cookies = {entry.owner: entry.cookie for entry in flows if entry.owner.kind == "slot"}
+    assert len(cookies) == 4
+    assert set(cookies.values()) == {0x504C195660750BBD, 0x504C195D0AE6ECFC}

@@ -69,6 +69,7 @@ from plait.model.routing.vrfs import home_in_vrf
 from plait.model.security.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.security.slots import Slot, other_side, slots_of
 from plait.model.security.verdict import default_of
+from plait.model.view.indexes import slot_and_policy
 from plait.model.view.lens import Lens, Policy
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions, resubmit
@@ -198,13 +199,9 @@ def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
     rule = lens.rule(id)
     if rule is None:
         return
-    policies = lens.policies_of(rule.group)
-    for slot in slots_of(rule) if policies else ():
-        equal_rules = sorted(
-            lens.twins(slot.id, rule), key=lambda equal_rule: (not equal_rule.log, equal_rule.id)
-        )
-        for policy in policies:
-            if next(equal_rule for equal_rule in equal_rules if equal_rule.group in policy.groups) == rule:
+    for policy in lens.policies_of(rule.group):
+        for slot in slots_of(rule):
+            if min(lens.twins(policy, slot.id, rule), key=lambda twin: (not twin.log, twin.id)) == rule:
                 for side in _SIDES[rule.direction]:
                     yield from _verdict_flows(lens, rule, slot, side, policy)
 
@@ -257,38 +254,26 @@ def _specificity(slot: Slot, prefix: str | None) -> int:
 def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the `conjunction` flows that match the protocol and L4 ports of rules that name an address set.
 
-    They are clause 2 of 2; clause 1 matches the set's addresses. `id` is a rule slot: a direction, rank, IP
-    version, protocol, and port prefix or ICMP type. Within a policy, all rules with this slot share the
-    flows. A policy gets none if it also has a rule with this slot for all remote addresses, because that rule
+    They are clause 2 of 2; clause 1 matches the set's addresses. `id` names a policy and a rule slot: a
+    direction, rank, IP version, protocol, and port prefix or ICMP type. All the policy's rules with this slot
+    share the flows. There are none if one of these rules is for all remote addresses, because that rule
     decides for the same packets.
     """
     rules = lens.slot(id)
-    if not any(rule.address_set for rule in rules):
+    address_sets = {rule.address_set for rule in rules if rule.address_set is not None}
+    if not address_sets or any(other_side(rule) is None for rule in rules):
         return
-    slot = next(slot for slot in slots_of(rules[0]) if slot.id == id)
-    conj_ids_by_policy: dict[int, set[int]] = {}
-    wildcard_policies: set[int] = set()
-    for rule in rules:
-        for policy in lens.policies_of(rule.group):
-            if other_side(rule) is None:
-                wildcard_policies.add(policy.number)
-            elif rule.address_set is not None:
-                conj_id = lens.conjunction(rule.address_set, rule.rank)
-                if conj_id is not None:
-                    conj_ids_by_policy.setdefault(policy.number, set()).add(conj_id)
+    slot_id, policy = slot_and_policy(id)
+    slot = next(slot for slot in slots_of(rules[0]) if slot.id == slot_id)
+    conj_ids = {lens.conjunction(address_set, slot.rank) for address_set in address_sets}
+    clauses = [conjunction(conj_id, 2, 2) for conj_id in sorted(filter(None, conj_ids))]
+    if not clauses or (policy_number := lens.policy_number(policy)) is None:
+        return
     for side in _SIDES[slot.direction]:
-        traffic_fields = traffic_match(slot, side)
-        if traffic_fields is None:
-            continue
-        for policy_number in sorted(conj_ids_by_policy.keys() - wildcard_policies):
+        if (traffic_fields := traffic_match(slot, side)) is not None:
             fields = {**POLICY.is_(policy_number), **side.ct_match, **traffic_fields}
-            clauses = [conjunction(conj_id, 2, 2) for conj_id in sorted(conj_ids_by_policy[policy_number])]
-            for spare_match, part_instructions in with_distinct_matches(split_clauses(clauses), DOMAIN):
-                yield (
-                    _TABLES[side.table]
-                    .RULE.at(slot.rank)
-                    .flow(match(**fields, **spare_match), part_instructions)
-                )
+            for spare_match, part in with_distinct_matches(split_clauses(clauses), DOMAIN):
+                yield _TABLES[side.table].RULE.at(slot.rank).flow(match(**fields, **spare_match), part)
 
 
 def member_flows(lens: Lens, id: str) -> Iterator[Flow]:

@@ -59,19 +59,14 @@ def assign(space: Space, current: Mapping[str, int], wanted: Iterable[str]) -> d
     Owners are served in sorted order, so equal input gives equal output. If two owners share a number, the
     second gets another one. When all numbers are in use, the remaining owners get none.
     """
-    owners = sorted(set(wanted))
-    assigned: dict[str, int] = {}
-    taken: set[int] = set()
-    for owner in owners:
-        number = current.get(owner)
-        if number is not None and number in space and number not in taken:
-            assigned[owner] = number
-            taken.add(number)
+    owners = set(wanted)
+    holders = {current[owner]: owner for owner in sorted(owners.intersection(current), reverse=True)}
+    first, last, taken = space.first, space.last, holders.keys() - space.reserved
+    assigned = {holders[number]: number for number in taken if first <= number <= last}
     position: int | None = None
-    for owner in owners:
-        if owner not in assigned:
-            position = space.after(position, taken)
-            if position is None:
-                break
-            assigned[owner] = position
+    for owner in sorted(owners.difference(assigned)):
+        position = space.after(position, taken)
+        if position is None:
+            break
+        assigned[owner] = position
     return assigned

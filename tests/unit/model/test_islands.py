@@ -1,14 +1,16 @@
 """Routers that don't lead to each other don't cost each other anything."""
 
+import sys
+
 from plait.model.entities import Network
 from plait.model.routing.routers import Peering, Router, RouterInterface
 from plait.model.view.records import Change
 from plait.model.view.view import View
 
 
-def routed(number: int) -> list[Change]:
-    """A network with a router of its own."""
-    network, router = f"n{number}", f"r{number}"
+def routed(number: int, router: str = "") -> list[Change]:
+    """A network with a router, by default of its own."""
+    network, router = f"n{number}", router or f"r{number}"
     interface = RouterInterface(
         router=router,
         network=network,
@@ -45,3 +47,36 @@ def test_routers_share_an_island_while_both_want_to_be_joined() -> None:
     view.apply([Change(Peering, "r1/r2", None)])
     assert view.topology.joined("n1") == {"n1"}
     assert view.topology.joined("n2") == {"n2"}
+
+
+def lines_for_one_more(networks: int) -> int:
+    """Return how many lines of Python run when a router with so many networks gets another."""
+    view, lines = View("h1"), []
+    view.apply(change for number in range(networks) for change in routed(number, "r"))
+
+    def trace(_frame, event, _arg):
+        lines.append(event)
+        return trace
+
+    earlier = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        view.apply(routed(networks, "r"))
+    finally:
+        sys.settrace(earlier)
+    return lines.count("line")
+
+
+def test_one_more_network_on_a_router_costs_no_more_than_a_pass_over_its_networks() -> None:
+    assert lines_for_one_more(100) < 5 * lines_for_one_more(20)
+
+
+def test_the_networks_of_joined_routers_share_one_set_of_joined_networks() -> None:
+    view = View("h1")
+    view.apply(change for number in range(6) for change in routed(number, f"r{number % 2}"))
+    view.apply(
+        Change(Peering, f"{a}/{b}", Peering(router=a, peer=b)) for a, b in (("r0", "r1"), ("r1", "r0"))
+    )
+    everything = view.topology.joined("n0")
+    assert len(everything) == 6
+    assert all(view.topology.joined(network) is everything for network in everything)

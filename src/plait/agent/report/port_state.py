@@ -15,8 +15,8 @@ from plait.model.compose.applications import project_option
 from plait.model.entities import NO_INTERFACE, Endpoint, Network, Port, PortState, PortStatus, Subnet
 from plait.model.networks.segments import physical_of
 from plait.model.security.policy import Group, Rule
-from plait.model.security.slots import slots_of
 from plait.model.view.announced import endpoint_of
+from plait.model.view.indexes import policy_slots
 from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
 from plait.net.ovs.vswitch.report import is_missing_device
 
@@ -148,7 +148,7 @@ class PortEvaluator:
                 for id, rule in view.members("rules", group).items():
                     owners[Key("rule", id)] = None
                     if isinstance(rule, Rule) and rule.address_set is not None:
-                        owners.update(dict.fromkeys(Key("slot", slot.id) for slot in slots_of(rule)))
+                        owners.update(dict.fromkeys(policy_slots([policy], rule)))
                         owners.update(dict.fromkeys(readers(Key("ranks", rule.address_set))))
             self._of_policies[policy] = tuple(owners)
         return self._of_policies[policy]

@@ -35,7 +35,6 @@ from plait.model.health.faults import FaultKind
 from plait.model.security.domains import covering
 from plait.model.security.openings import opening
 from plait.model.security.policy import Action, Group, Rule
-from plait.model.security.slots import slots_of
 from plait.model.security.verdict import resolvable
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
@@ -160,7 +159,7 @@ class DomainRules(Part):
                 self._report_nearly_full(time.time())
         owners = [Key(ADDRESS, each.address) for each in records]
         owners += (Key("rule", rule.id) for rule in rules)
-        owners += (Key("slot", slot.id) for rule in rules for slot in slots_of(rule))
+        owners += (slot for rule in rules for slot in self._view.slots_of(rule))
         with suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S):
                 while self._switch.connection is None or not all(map(self._engine.has_flows_of, owners)):

@@ -21,6 +21,7 @@ from plait.model.security.openings import OwnAddresses
 from plait.model.security.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.view.autoconfiguration import replaced
+from plait.model.view.indexes import slot_and_policy
 from plait.model.view.kinds import view_kinds
 from plait.model.view.needs import Needs, collectors
 from plait.model.view.numbering import renumber
@@ -177,6 +178,8 @@ class Stored:
                 return self._name(AddressGroup, id)
             case "policy":
                 return ",".join(self.name_of("group", each) for each in id.split(","))
+            case "slot":
+                return slot_and_policy(id)[0]
             case "backends":
                 return self._name(Service, id)
             case "floating":

@@ -112,7 +112,9 @@ class Topology:
             if (peer, router) in requests:
                 self._peers.setdefault(router, []).append(peer)
         self._routes: dict[str, tuple[Route, ...]] = {}
+        self._answered: dict[str, tuple[RouterInterface, ...]] = {}
         self._served: dict[str, tuple[RouterInterface, ...]] = {}
+        self._exits: dict[tuple[str, int], set[str]] = {}
         self._joined = self._join()
         self._alike: dict[frozenset[str], list[str]] = {}
         for network in sorted(self._joined):
@@ -161,11 +163,13 @@ class Topology:
 
     def answers_for(self, router: str) -> tuple[RouterInterface, ...]:
         """Return the interfaces that the router answers for: its own, and those where its routes end."""
-        interfaces = {each.id: each for each in self.interfaces(router)}
-        for route in self.routes(router):
-            for hop in route.hops:
-                interfaces[hop.interface.id] = hop.interface
-        return tuple(interfaces[id] for id in sorted(interfaces))
+        if router not in self._answered:
+            interfaces = {each.id: each for each in self.interfaces(router)}
+            for route in self.routes(router):
+                for hop in route.hops:
+                    interfaces[hop.interface.id] = hop.interface
+            self._answered[router] = tuple(interfaces[id] for id in sorted(interfaces))
+        return self._answered[router]
 
     def served_by(self, router: str) -> tuple[RouterInterface, ...]:
         """Return the interfaces whose subnets use the router's gateway.
@@ -190,10 +194,14 @@ class Topology:
         )
 
     def _out_by(self, interface: RouterInterface) -> set[str]:
-        routes = self.routes(interface.router)
-        return {
-            each.out_by for each in routes if each.out_by and span(each.prefix).version == interface.version
-        }
+        router, version = key = interface.router, interface.version
+        if key not in self._exits:
+            self._exits[key] = {
+                route.out_by
+                for route in self.routes(router)
+                if route.out_by and span(route.prefix).version == version
+            }
+        return self._exits[key]
 
     def joined(self, network: str) -> frozenset[str]:
         """Return the network itself, and all networks that exchange packets with it through routers."""
@@ -318,11 +326,17 @@ class Topology:
         yield rest
 
     def _join(self) -> dict[str, frozenset[str]]:
-        joined: dict[str, set[str]] = {network: {network} for network in self._of_network}
+        """Return `joined` of each network. Equal sets are one object, so they are built and hashed once."""
+        parts: dict[str, set[frozenset[str]]] = {}
         for router, interfaces in self._of_router.items():
-            reached = {hop.interface.network for route in self.routes(router) for hop in route.hops}
-            for interface in interfaces:
-                joined[interface.network] |= reached
-                for network in reached:
-                    joined.setdefault(network, {network}).add(interface.network)
-        return {network: frozenset(others) for network, others in joined.items()}
+            reached = frozenset(hop.interface.network for route in self.routes(router) for hop in route.hops)
+            own = frozenset(interface.network for interface in interfaces)
+            for network in own:
+                parts.setdefault(network, set()).add(reached)
+            for network in reached - own if own <= reached else reached:
+                parts.setdefault(network, set()).add(own)
+        unions = {key: frozenset[str]().union(*key) for key in set(map(frozenset, parts.values()))}
+        distinct = {union: union for union in unions.values()}
+        unions = {key: distinct[union] for key, union in unions.items()}
+        joined = {network: unions[frozenset(sets)] for network, sets in parts.items()}
+        return {network: of if network in of else of | {network} for network, of in joined.items()}

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, 
 from typing import Generic, TypeVar
 
 from plait.model.security.policy import Rule
-from plait.model.security.slots import other_side
+from plait.model.security.slots import other_side, slots_of
 from plait.model.view.records import Key, KeyKind, ResolvedEndpoint, ViewRecord
 
 Members = Mapping[str, ViewRecord]
@@ -20,9 +20,20 @@ K = TypeVar("K", bound=Hashable)
 _NOTHING: frozenset[Key] = frozenset()
 
 
-def twins(slot: str, rule: Rule) -> Key:
-    """Return the key of the rules that are equal in effect: the same slot and the same remote side."""
-    return Key("twins", f"{slot} {other_side(rule) or ''}")
+def twins(group: str, slot: str, rule: Rule) -> Key:
+    """Return the key of a security group's rules that have a slot, and the remote side of `rule`."""
+    return Key("twins", f"{group} {slot} {other_side(rule) or ''}")
+
+
+def policy_slots(policies: Iterable[str], rule: Rule) -> list[Key]:
+    """Return a key for each slot of a rule in each policy; its set has the policy's rules with that slot."""
+    return [Key("slot", f"{slot.id} {policy}") for policy in policies for slot in slots_of(rule)]
+
+
+def slot_and_policy(id: str) -> tuple[str, str]:
+    """Return both parts of the id of one of `policy_slots`."""
+    slot, _, policy = id.partition(" ")
+    return slot, policy
 
 
 def logging_rules(group: str, rule: Rule) -> Key:

@@ -54,7 +54,7 @@ class Islands:
     def change(self, touched: Iterable[Key]) -> frozenset[Key]:
         """Recompute the islands of the changed keys; return all keys that were or are in them."""
         changed = frozenset(touched)
-        changed = changed.union(*(self.around(key) for key in changed))
+        changed = changed.union(*set(map(self.around, changed)))
         for key in changed:
             self._of.pop(key, None)
         for key in changed:

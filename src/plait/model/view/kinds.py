@@ -166,8 +166,7 @@ def _of_rule(rule: Rule) -> Iterator[Key]:
     if rule.domain is not None:
         yield Key("domain rules", rule.group)
     for slot in slots_of(rule):
-        yield Key("slot", slot.id)
-        yield twins(slot.id, rule)
+        yield twins(rule.group, slot.id, rule)
     if rule.address_group is not None:
         yield Key("rules by address group", rule.address_group)
 

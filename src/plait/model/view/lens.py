@@ -396,12 +396,13 @@ class Lens:
         return tuple(sorted(policies))
 
     def slot(self, id: str) -> tuple[Rule, ...]:
-        """The rules that match a piece of traffic (`Slot.id`), sorted."""
+        """The rules of a policy that match a piece of traffic (see `policy_slots`), sorted."""
         return self.sorted_members(Rule, Key("slot", id))
 
-    def twins(self, slot: str, rule: Rule) -> tuple[Rule, ...]:
-        """Return the rules with the same slot and remote side as `rule`, and `rule` itself; sorted."""
-        return self.sorted_members(Rule, twins(slot, rule))
+    def twins(self, policy: Policy, slot: str, rule: Rule) -> list[Rule]:
+        """Return the rules of a policy that have a slot, and the remote side of `rule`."""
+        keys = (twins(group, slot, rule) for group in policy.groups)
+        return [twin for key in keys for twin in self.sorted_members(Rule, key)]
 
     def uses(self, remote: str) -> tuple[tuple[int, int], ...]:
         """(rank, conjunction id) for each rank whose rules refer to a security or address group, sorted."""

@@ -172,7 +172,8 @@ def _renumber_direct(view: View, *, is_complete: bool) -> Iterator[Change]:
 
 
 def _of_space(view: View, space: str) -> dict[str, int]:
-    return {each.owner: each.number for each in view.numbers(space)}
+    numbers = view.members("numbers", space).values()
+    return {each.owner: each.number for each in numbers if isinstance(each, Number)}
 
 
 def _changes(space: str, current: dict[str, int], assigned: dict[str, int]) -> Iterator[Change]:

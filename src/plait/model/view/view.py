@@ -13,6 +13,7 @@ Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
 from typing import TypeVar
 
 from plait.model.entities import (
@@ -30,12 +31,13 @@ from plait.model.networks.segments import DirectLink
 from plait.model.routing.external import Publication, uplink_mtu_bytes
 from plait.model.routing.routers import Router, RouterInterface
 from plait.model.routing.topology import Route, host_prefix
+from plait.model.security.policy import Rule
 from plait.model.services import Service
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.direct import usable_links
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.host_variants import HostVariants
-from plait.model.view.indexes import Indexes, Members, holders, of_endpoint
+from plait.model.view.indexes import Indexes, Members, holders, of_endpoint, policy_slots
 from plait.model.view.islands import Islands, joined_by, network_key
 from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
@@ -127,7 +129,7 @@ class View:
         if hosts_differ:
             self._measure_room(dirty)
             self._find_direct_links(dirty)
-        changed = self.topology.change(rejoined).union(*(self.topology.around(key) for key in renamed))
+        changed = self.topology.change(rejoined).union(*set(map(self.topology.around, renamed)))
         if changed:
             self._derive(changed, dirty)
         networks = {key.id for key in changed if key.kind == "network"}
@@ -156,6 +158,8 @@ class View:
             dirty.add(Key(kind.key, change.id))
         if kind.sets is not None:
             self._flip(self._indexes.move(change.id, before, change.value, kind.sets, dirty), dirty)
+        if change.type is Rule:
+            self._indexes.move(change.id, before, change.value, self.slots_of, dirty)
         if before is not None:
             dirty.update(_lost(before, change.value))
         return True
@@ -172,6 +176,7 @@ class View:
                     for group in id.split(","):
                         _toggle(self._policies_with, group, id)
                         dirty.add(Key("policies", group))
+                        self._flip_slots(id, group, dirty)
                 case "publications":
                     dirty.add(Key("publishes", id))
                 case "published shared":
@@ -187,6 +192,12 @@ class View:
                     dirty.add(Key("is filtered", id))
                 case "ports of network" | "ports of group" | "rules by address group" | "lead in" | "annexes":
                     self.leads += 1
+
+    def _flip_slots(self, policy: str, group: str, dirty: set[Key]) -> None:
+        """Add a group's rules to the slots of a policy that has appeared, or remove them if it is gone."""
+        for id, rule in self.members("rules", group).items():
+            before, after = (None, rule) if self.members("policy", policy) else (rule, None)
+            self._indexes.move(id, before, after, partial(policy_slots, [policy]), dirty)
 
     def _apply_to_endpoint(self, change: Change, dirty: set[Key]) -> None:
         before = self.endpoint(change.id)
@@ -306,7 +317,7 @@ class View:
     def _scopes(self, filtered: Iterable[str]) -> Iterator[tuple[Key, tuple[str, ...]]]:
         """Yield, for each network joined to these, the domains of all filtered networks joined to it."""
         of_joined: dict[frozenset[str], tuple[str, ...]] = {}
-        for network in {joined for each in filtered for joined in self.topology.joined(each)}:
+        for network in set[str]().union(*set(map(self.topology.joined, filtered))):
             joined = self.topology.joined(network)
             if joined not in of_joined:
                 labels = {self._domain(each) for each in joined if self.members("filtered", each)}
@@ -532,6 +543,10 @@ class View:
     def policies_with(self, group: str) -> Iterable[str]:
         """The policies of this host's ports that include a security group."""
         return self._policies_with.get(group, ())
+
+    def slots_of(self, rule: Rule) -> list[Key]:
+        """Return the `policy_slots` of a rule in all policies that include its security group."""
+        return policy_slots(self.policies_with(rule.group), rule)
 
     def ranks(self, remote: str) -> frozenset[int]:
         """Return the ranks at which rules refer to a security group or address group."""
