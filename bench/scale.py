@@ -1,10 +1,10 @@
-"""What 1,000 agents with 50,000 ports cost a real etcd, and how soon a commit becomes flows.
+"""What many agents with 50 ports each cost a real etcd, and how soon a commit becomes flows.
 
     bench/run scale [--hosts 1000] [--samples 300]
 
 The agents are simulated (`frame/simulated_agents.py`). Each network has 5 ports on each of 10 hosts, and each
-host is in 10 networks. etcd is one server. All of them share this machine, so durations of the start and of
-the loss show mostly the agents' lack of CPU; counts, bytes and CPU times carry over to real hosts.
+host is in 10 networks. etcd is one server. All of them share this machine, so all durations are upper
+bounds from busy cores; counts, bytes and, within a half, CPU times carry over to real hosts.
 
 all start      the store has the ports; until each host knows all hosts, and has announced and compiled all
 at rest        agents renew their leases and probe each other
@@ -28,7 +28,6 @@ from tempfile import TemporaryDirectory
 
 from tests.support.daemons.etcd import EtcdServer
 
-from frame.figures import percentile
 from frame.meters import cpu_s, memory_mb
 from frame.record import Record
 from frame.simulated_agents import host_name
@@ -50,10 +49,7 @@ BOUND_S = 3600
 
 METRICS = {
     ("etcd sends", "MB"): (r"etcd_network_client_grpc_sent_bytes_total", 2**-20),
-    ("etcd receives", "MB"): (r"etcd_network_client_grpc_received_bytes_total", 2**-20),
     ("reads and commits", ""): (r'grpc_server_started_total\{grpc_method="Txn".*\}', 1),
-    ("renewals", ""): (r'grpc_server_msg_received_total\{grpc_method="LeaseKeepAlive".*\}', 1),
-    ("watches' messages", ""): (r'grpc_server_msg_sent_total\{grpc_method="Watch".*\}', 1),
     ("watches' records", ""): (r"etcd_debugging_mvcc_events_total", 1),
 }
 
@@ -83,11 +79,11 @@ class Cluster:
         self._add(
             "all start: etcd's database", self._metric("etcd_mvcc_db_total_size_in_bytes") / 2**20, "MB"
         )
-        self._add("all start: agents' memory", sum(memory_mb(each.pid) for each in self._workers), "MB")
 
     async def rest(self) -> None:
         async with self._metered("at rest"):
             await asyncio.sleep(REST_S)
+        self._add("at rest: etcd's memory", memory_mb(self._etcd.pids[0]), "MB")
 
     async def commit_to_flow(self, samples: int) -> None:
         await self._command("time", "on")
@@ -108,7 +104,6 @@ class Cluster:
         await self._command("time", "off")
         for where, values in (("its host", own_ms), ("the last host", last_ms)):
             self._record.add(f"commit to flow, on {where}", values, at=f"{self._hosts:,} hosts")
-            self._add(f"commit to flow, on {where}: p99", percentile(values, 99), "ms")
         for port in ports:
             await self.intent.ports.delete(port.id)
         await self._command("wait", self._hosts, PORTS_OF_A_HOST, (PROCESSES - 1) * PORTS_OF_A_HOST)
@@ -160,7 +155,6 @@ class Cluster:
         yield
         for (meter, unit), now in self._used().items():
             self._add(f"{occasion}: {meter}", now - before[meter, unit], unit)
-        self._add(f"{occasion}: etcd's memory", memory_mb(self._etcd.pids[0]), "MB")
 
     def _used(self) -> dict[tuple[str, str], float]:
         agents = len(self._workers) * self._hosts / PROCESSES

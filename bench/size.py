@@ -1,12 +1,13 @@
 """The cost of ten times the usual size: a store with 100,000 ports, and what one host may have of each thing.
 
-    bench/run size [--share 1.0] [--store URL] [--without-lab]
+    bench/run size [--share 1.0] [--store URL] [--parts host projects made store]
 
-Each size is built in halves. Figures are CPU seconds and memory of Plait's own processes, so other work
-on the machine changes them little. "Store" is a frontend and the commands, with SQLite in a folder of its
-own unless `--store` names an empty store. "Host" is what an agent does with its view: it takes it in,
-compiles it, and finds the difference to the switch. "Switch" is a real agent with Open vSwitch and etcd:
-with a port in each of many networks, and with what frontends make many of.
+Each size is built in halves. Figures are CPU seconds and memory of Plait's own processes. Other work on the
+machine raises CPU times by up to a half, so they are upper bounds. "Store" is a frontend and the commands,
+with SQLite in a folder of its own unless `--store` names an empty store. "Host" is what an agent does with
+its view: it takes it in, compiles it, and finds the difference to the switch. "Switch" is a real agent with
+etcd and Open vSwitch's userspace datapath; its ports are patch ports, without containers or traffic. A
+project has a network, and two security groups with a port each, which allow each other on TCP port 80.
 """
 
 import argparse
@@ -18,6 +19,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from itertools import permutations
 from multiprocessing import get_context
 
 from frame import plan
@@ -46,6 +49,7 @@ from plait.store.open import open_store
 HOSTS = 50
 PLUGGED_AT_ONCE = 200
 LEASE_S = 7200
+PARTS = ("host", "projects", "made", "store")
 
 Build = Callable[[int], Sequence[Change]]
 
@@ -106,18 +110,42 @@ def network(number: int) -> Sequence[Change]:
     return [Change(Network, id, Network(id=id, name=id, vni=5000 + number)), *own(number + 1, id, "g")]
 
 
-def routed(number: int) -> Sequence[Change]:
-    id = f"r{number}"
+def routed(number: int, router: int | None = None) -> Sequence[Change]:
+    router = number if router is None else router
+    id, first = f"r{router}", address(256 * number).removesuffix(".0")
     interface = RouterInterface(
         router=id,
         network=f"n{number}",
         subnet=f"s{number}",
-        prefix="10.0.0.0/8",
-        address="10.0.0.1",
+        prefix=f"{first}.0/24",
+        address=f"{first}.1",
         mac="02:99:00:00:00:01",
     )
-    made = Router(id=id, name=id, vni=100_000 + number)
+    made = Router(id=id, name=id, vni=100_000 + router)
     return [*network(number), Change(Router, id, made), Change(RouterInterface, interface.id, interface)]
+
+
+def project(number: int) -> Sequence[Change]:
+    network = Network(id=f"n{number}", name=f"n{number}", vni=5000 + number)
+    changes = [Change(Network, network.id, network)]
+    for port, (id, other) in enumerate(group_pairs(number), 2 * number + 1):
+        allow = Rule(
+            id=id,
+            name=id,
+            group=id,
+            direction=Direction.INGRESS,
+            protocol=Protocol.TCP,
+            ports=(80, 80),
+            remote_group=other,
+        )
+        changes += Change(Group, id, Group(id=id, name=id)), Change(Rule, id, allow)
+        changes += own(port, network.id, id)
+    return changes
+
+
+def group_pairs(project: int) -> Iterator[tuple[str, ...]]:
+    """Return each security group of a project, with the other one."""
+    return permutations((f"a{project}", f"b{project}"))
 
 
 def rule(number: int) -> Sequence[Change]:
@@ -153,8 +181,9 @@ def published(number: int) -> Sequence[Change]:
 
 THINGS: dict[str, tuple[int, Build]] = {
     "ports elsewhere in one network": (20_000, far_port),
-    "networks with a filtered port": (1_000, network),
-    "such networks with a router each": (1_000, routed),
+    "projects": (1_000, project),
+    "networks with a router each": (1_000, routed),
+    "networks on one router": (1_000, partial(routed, router=0)),
     "rules in one group": (5_000, rule),
     "published ports": (10_000, published),
 }
@@ -207,24 +236,34 @@ def host(record: Record, share: float) -> None:
 # -- an agent and its switch
 
 
-def switched(record: Record, share: float) -> None:
-    """A port in each of many networks, on one host with a real agent, Open vSwitch and etcd."""
+def projects(record: Record, share: float) -> None:
+    """Many projects on one host with a real agent, Open vSwitch and etcd."""
     with Lab.up(f"b{os.getpid()}-size", hosts=1, store="etcd") as lab:
         here = lab.host("h1")
         here.start_agent()
         lab.wait_ready("h1")
-        count = int(THINGS["networks with a filtered port"][0] * share)
+        count = int(THINGS["projects"][0] * share)
 
         async def networks(intent: Intent) -> None:
             for number in range(count):
                 await intent.networks.create(f"n{number}", subnets=["10.0.0.0/16"])
+                for group, _ in group_pairs(number):
+                    await intent.groups.create(group)
+                for group, other in group_pairs(number):
+                    await intent.rules.add(
+                        group, Direction.INGRESS, protocol=Protocol.TCP, ports=(80, 80), remote_group=other
+                    )
 
         async def ports(intent: Intent, numbers: Sequence[int]) -> None:
-            specs = [PortSpec(network=f"n{number}", host="h1") for number in numbers]
+            specs = [
+                PortSpec(network=f"n{number}", host="h1", groups=(group,))
+                for number in numbers
+                for group, _ in group_pairs(number)
+            ]
             made = await intent.ports.create_many(specs)
             for first in range(0, len(made), PLUGGED_AT_ONCE):
                 ids = [port.id for port in made[first : first + PLUGGED_AT_ONCE]]
-                plan.plug_anchors(here, ids, first=numbers[0] + first)
+                plan.plug_anchors(here, ids, first=2 * numbers[0] + first)
             await intent.ports.wait_all_up(made, timeout_s=600)
 
         async def one_by_one(intent: Intent) -> None:
@@ -237,7 +276,7 @@ def switched(record: Record, share: float) -> None:
             before = {name: cpu_s_of(pid) for name, pid in pids(lab).items()}
             lab.frontend.run(lambda intent, numbers=numbers: ports(intent, numbers), timeout_s=610)
             wait_calm([lab])
-            at = f"{count // 2} networks more, {numbers.stop:,} there"
+            at = f"{2 * len(numbers):,} ports more, {2 * numbers.stop:,} there, in {numbers.stop:,} projects"
             for name in ("h1/agent", "h1/ovs-vswitchd"):
                 pid = pids(lab)[name]
                 record.add("switch: ports up", [cpu_s_of(pid) - before[name]], who=name, at=at, unit="s CPU")
@@ -248,14 +287,14 @@ def switched(record: Record, share: float) -> None:
         wait_calm([lab])
         used_ms = 1000 * (cpu_s_of(agent) - began) / 100
         record.add(
-            "switch: hear of a port", [used_ms], who="h1/agent", at=f"{count:,} networks", unit="ms CPU"
+            "switch: hear of a port", [used_ms], who="h1/agent", at=f"{count:,} projects", unit="ms CPU"
         )
         here.kill_agent()
         here.start_agent()
         lab.wait_ready("h1", timeout_s=300)
         wait_calm([lab])
         restart_s = cpu_s_of(pids(lab)["h1/agent"])
-        record.add("switch: restart", [restart_s], who="h1/agent", at=f"{count:,} networks", unit="s CPU")
+        record.add("switch: restart", [restart_s], who="h1/agent", at=f"{count:,} projects", unit="s CPU")
 
 
 Make = Callable[[Intent, range], Awaitable[None]]
@@ -406,7 +445,9 @@ def command(url: str, words: str) -> tuple[float, float]:
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
-    _, _, used = os.wait4(process.pid, 0)
+    _, status, used = os.wait4(process.pid, 0)
+    if (code := os.waitstatus_to_exitcode(status)) and words != "status":  # No host has an agent.
+        raise SystemExit(f"'plait {words}' ended with {code}")
     return used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
@@ -416,15 +457,17 @@ def main() -> None:
     )
     parser.add_argument("--share", type=float, default=1.0, help="Of the full sizes.")
     parser.add_argument("--store", help="An empty store, instead of SQLite in a folder that goes afterwards.")
-    parser.add_argument("--without-lab", action="store_true", help="Without a real switch, which needs root.")
+    parser.add_argument(
+        "--parts", nargs="+", choices=PARTS, default=PARTS, help="projects and made need root."
+    )
     options = parser.parse_args()
     record = Record("size")
-    host(record, options.share)
-    if not options.without_lab:
-        switched(record, options.share)
-        made(record, options.share)
-    with tempfile.TemporaryDirectory() as folder:
-        store(record, options.store or f"sqlite://{folder}/plait.db", options.share)
+    for part in (host, projects, made):
+        if part.__name__ in options.parts:
+            part(record, options.share)
+    if "store" in options.parts:
+        with tempfile.TemporaryDirectory() as folder:
+            store(record, options.store or f"sqlite://{folder}/plait.db", options.share)
 
 
 if __name__ == "__main__":
