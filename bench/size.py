@@ -1,6 +1,6 @@
 """The cost of ten times the usual size: a store with 100,000 ports, and what one host may have of each thing.
 
-    bench/run size [--share 1.0] [--store URL] [--parts host projects made store]
+    bench/run size [--share 1.0] [--store URL] [--lab projects|made]
 
 Each size is built in halves. Figures are CPU seconds and memory of Plait's own processes. Other work on the
 machine raises CPU times by up to a half, so they are upper bounds. "Store" is a frontend and the commands,
@@ -49,7 +49,6 @@ from plait.store.open import open_store
 HOSTS = 50
 PLUGGED_AT_ONCE = 200
 LEASE_S = 7200
-PARTS = ("host", "projects", "made", "store")
 
 Build = Callable[[int], Sequence[Change]]
 
