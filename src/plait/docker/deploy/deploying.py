@@ -63,7 +63,8 @@ def verify(watcher: Watcher) -> None:
 def preview(watcher: Watcher, plan: Plan, file: Path) -> None:
     """Print the changes that follow from the present files and images."""
     project = watcher.project
-    names = services.in_order(project.config, {*plan.chosen} - project.config.jobs)
+    recreated = (step.services for step in plan.steps if isinstance(step, steps.Recreate))
+    names = services.in_order(project.config, {*plan.chosen}.difference(project.config.jobs, *recreated))
     with NamedTemporaryFile("w", suffix=".yaml") as override:  # A dry run has not written that file.
         print(plan.override, file=override, flush=True)
         compose = watcher.clients.compose.with_options(f"--file={override.name}")
