@@ -456,17 +456,16 @@ def main() -> None:
     )
     parser.add_argument("--share", type=float, default=1.0, help="Of the full sizes.")
     parser.add_argument("--store", help="An empty store, instead of SQLite in a folder that goes afterwards.")
-    parser.add_argument(
-        "--parts", nargs="+", choices=PARTS, default=PARTS, help="projects and made need root."
-    )
+    labs = {"projects": projects, "made": made}
+    parser.add_argument("--lab", choices=labs, help="Measure this with a real switch instead, as root.")
     options = parser.parse_args()
-    record = Record("size")
-    for part in (host, projects, made):
-        if part.__name__ in options.parts:
-            part(record, options.share)
-    if "store" in options.parts:
-        with tempfile.TemporaryDirectory() as folder:
-            store(record, options.store or f"sqlite://{folder}/plait.db", options.share)
+    record = Record("size", part=options.lab or "")
+    if options.lab:
+        labs[options.lab](record, options.share)
+        return
+    host(record, options.share)
+    with tempfile.TemporaryDirectory() as folder:
+        store(record, options.store or f"sqlite://{folder}/plait.db", options.share)
 
 
 if __name__ == "__main__":
