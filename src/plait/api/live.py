@@ -18,7 +18,7 @@ from starlette.responses import Response, StreamingResponse
 from plait.diagnose.live.model import AnySummary, Event, LiveCluster, visible_events
 from plait.diagnose.live.summaries import visible
 from plait.diagnose.problems import AcceptedRow, ProblemRow, accepted_row, row_of
-from plait.diagnose.status import Overview, settled_overview
+from plait.diagnose.status import Overview, overview, settled_overview
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
 from plait.model.health import fault_kinds
@@ -26,6 +26,7 @@ from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import Store, StoreError, StoreUnavailable
 from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow
+from plait.store.followed_reads import FollowedReads
 
 MAX_AGE_S = 5.0
 """The store's own problems change no revision."""
@@ -160,6 +161,7 @@ class SharedVerdict:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self.records = FollowedReads(store)
         self._alone = asyncio.Lock()
         self._last: Overview | None = None
         self._revision = 0
@@ -171,7 +173,7 @@ class SharedVerdict:
             lasts_s = max(self._rest_s, MAX_AGE_S if revision <= self._revision else 0)
             if self._last is None or monotonic() - self._read_at >= lasts_s:
                 began_s = process_time()
-                self._last, self._revision = await settled_overview(self._store), revision
+                self._last, self._revision = await settled_overview(self._store, self._read), revision
                 took_s = process_time() - began_s
                 self._read_at, self._rest_s = monotonic(), REST_PER_CPU_S * took_s if took_s > 0.2 else 0
             problems, accepted = self._last.verdict, self._last.accepted
@@ -182,6 +184,10 @@ class SharedVerdict:
         )
         rows = [accepted_row(problem, by) for problem, by in accepted if project in (None, problem.project)]
         return Verdict(not seen, [row_of(each) for each in seen], rows)
+
+    async def _read(self, _: Store) -> Overview:
+        await self.records.refresh()
+        return await overview(self.records)
 
 
 def _visible(problem: Problem, project: str) -> Problem | None:
@@ -212,7 +218,10 @@ class LiveTopology:
         try:
             while not self._has_ended:
                 await self._wanted.wait()
-                await self._follow()
+                try:
+                    await self._follow()
+                finally:
+                    await self._verdict.records.forget()
         finally:
             self._has_ended = True
             self._outage = Message("the server is stopping", "try again")

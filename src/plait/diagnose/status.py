@@ -10,7 +10,7 @@ Rule 5: a state that its owner chose, or a limit of Plait's, is at most in `Over
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator, Set
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Set
 from contextlib import aclosing, suppress
 from typing import Literal
 
@@ -310,23 +310,23 @@ class Overview(msgspec.Struct, frozen=True):
 
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
-    shared = SharedReads(store)
+    store = SharedReads(store)
     of_hosts, services, pool, filling, capped, of_features = await asyncio.gather(
         asyncio.gather(
-            held_hosts(shared),
-            host_states(shared),
-            shared.snapshots(
+            held_hosts(store),
+            host_states(store),
+            store.snapshots(
                 [keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED, keys.APPLICATIONS, keys.ACCEPTED_PROBLEMS]
             ),
-            admission_problems(shared),
-            reported_problems(shared),
-            screened.below(shared, keys.CONTAINER_RECORDS),
+            admission_problems(store),
+            reported_problems(store),
+            screened.below(store, keys.CONTAINER_RECORDS),
         ),
-        shared.snapshot(keys.SERVICES),
-        read_pool(shared),
-        subnet_notices(shared),
-        mtu_notices(shared),
-        asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
+        store.snapshot(keys.SERVICES),
+        read_pool(store),
+        subnet_notices(store),
+        mtu_notices(store),
+        asyncio.gather(*(read(store) for read in _OF_FEATURES)),
     )
     holding, known, snapshots, of_admission, reported, records = of_hosts
     floating, published, admitted, applications, accepted = snapshots
@@ -352,7 +352,7 @@ async def overview(store: Store) -> Overview:
         *dict.fromkeys(publication_problems(published.items, known, ports, held.keys())),
     )
     store_problems, store_limits = split_notices(await store.problems())
-    copies = await hosts_with_copy(shared, known, members)
+    copies = await hosts_with_copy(store, known, members)
     notices = (
         *copy_notices(copies, members),
         *(fault_kinds.STORE_LIMIT.quoting(line).of("store", "") for line in store_limits),
@@ -396,18 +396,18 @@ def overviews(store: Store) -> AsyncGenerator[Overview, None]:
     return reread(store, lambda: overview(store))
 
 
-async def settled_overview(store: Store) -> Overview:
+async def settled_overview(store: Store, read: Callable[[Store], Awaitable[Overview]] = overview) -> Overview:
     """As `overview`, but without the objects that are only coming or going.
 
     The store has no clock. So if such objects are all that is wrong, this follows them for up to `SETTLE_S`.
     """
-    current = await overview(store)
+    current = await read(store)
     verdict = current.verdict
     if not verdict or any(problem.kind not in _SETTLING for problem in verdict):
         return current
     lasting = set(_subjects(verdict))
     with suppress(TimeoutError):
-        async with asyncio.timeout(SETTLE_S), aclosing(overviews(store)) as later:
+        async with asyncio.timeout(SETTLE_S), aclosing(reread(store, lambda: read(store))) as later:
             while lasting:
                 current = await anext(later)
                 lasting.intersection_update(_subjects(current.verdict))

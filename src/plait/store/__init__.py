@@ -5,6 +5,7 @@ open.py, url.py             from a URL to its driver
 keys.py                     the layout of Plait's records
 kinds.py, relations.py      one declaration for each kind of record; the claims and references of objects
 reads.py                    reading any number of records, and decoding them
+shared_reads.py             the reads of one answer; `followed_reads.py` keeps them current for the next
 identity.py                 how a host recognises its store
 follow.py, lease.py         a prefix followed through outages; a lease that is renewed
 view_loader.py              the prefixes that a host needs, and how their records enter its view

@@ -42,6 +42,7 @@ from plait.store import keys
 from plait.store.api import ABSENT, Conflict, Put, Revision, Store, StoreDenied, StoreError
 from plait.store.certificate_errors import certificate_remedy
 from plait.store.follow import follow_record
+from plait.store.followed_reads import FollowedReads
 from plait.store.reads import Items, as_read, below, read_item, readable, reported
 
 ROUND_S = 5.0
@@ -88,6 +89,8 @@ class Watcher:
         self._journal = Journal()
         """Empty unless this host judges."""
         self._is_judge = False
+        self._judged = FollowedReads(host.store)
+        """The records of the verdict, while this host judges."""
         self._loaded_at = ABSENT
         self._accepted = host.disk.notes(_ACCEPTED, AcceptedProblems).get("", AcceptedProblems())
         self._has_acceptances = asyncio.Event()
@@ -96,11 +99,14 @@ class Watcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await until_one_ends(
-            self._repeat(),
-            self._follow_acceptances(),
-            self._delivery.run((self._outages, self._journal), self._on_sent),
-        )
+        try:
+            await until_one_ends(
+                self._repeat(),
+                self._follow_acceptances(),
+                self._delivery.run((self._outages, self._journal), self._on_sent),
+            )
+        finally:
+            await self._judged.forget()
 
     async def _follow_acceptances(self) -> None:
         """A manager may shut down right after the announcement of its maintenance, before the next round."""
@@ -164,7 +170,7 @@ class Watcher:
         sent = (incident.problem for incident in record.incidents if incident.sent is Stage.START)
         self._sent = {(problem.name, problem.remedy) for problem in sent}
         if not self._host.may_judge(self._host.name) or await self._is_other_judge(record.host):
-            self._resign()
+            await self._resign()
             return
         # The journal in memory is ahead of the stored one, unless another host has written that since.
         revision = as_read(items, JOURNAL).revision
@@ -174,20 +180,22 @@ class Watcher:
         await self._observe_verdict()
         self._announce(self._journal)
         if not await self._save(self._journal, JOURNAL, items):
-            self._resign()
+            await self._resign()
 
     async def _is_other_judge(self, host: str) -> bool:
         if host == self._host.name or not self._host.may_judge(host):
             return False
         return await read_item(self._store, keys.health(host)) is not None
 
-    def _resign(self) -> None:
+    async def _resign(self) -> None:
         self._is_judge = False
         self._journal.incidents, self._journal.news = [], []
+        await self._judged.forget()
 
     async def _observe_verdict(self) -> None:
+        await self._judged.refresh()
         try:
-            seen = await overview(self._store)
+            seen = await overview(self._judged)
         except Invalid as error:
             lasting = [incident.problem for incident in self._journal.incidents if incident.ended is None]
             self._observe(self._journal, [NO_VERDICT(error=error).of("cluster", ""), *lasting])

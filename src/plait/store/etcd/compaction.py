@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import structlog
 
+from plait.store import keys
 from plait.store.api import (
     ABSENT,
     Committed,
@@ -33,8 +34,7 @@ from plait.store.api import (
 
 log = structlog.get_logger("plait.store")
 
-RECORD = "plait/history"
-"""Outside of what Plait's programs read and watch as a whole."""
+RECORD = keys.HISTORY
 
 STEPS = 30
 _LEFT_TO_OTHERS = 12 * STEPS

@@ -347,3 +347,14 @@ async def test_news_is_sent_once_although_the_judge_changes(cluster: Cluster) ->
     assert await cluster.within() == [{"+host-dead h1"}]
     await cluster.repair()
     assert await cluster.within(200) == []
+
+
+@scenario()
+async def test_the_judge_reads_no_prefix_again_for_a_change(cluster: Cluster) -> None:
+    await cluster.within()
+    before = cluster.store.count("snapshot")
+    await cluster.fail()
+    assert await cluster.within() == [START]
+    await cluster.repair()
+    assert await cluster.within(200) == [END]
+    assert cluster.store.count("snapshot") == before
