@@ -10,13 +10,14 @@ Rule 5: the parts that an end concerns are only one notice. All others are watch
 """
 
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace
 
 from plait.diagnose.containers import ContainerReports, start_remedy
 from plait.diagnose.idle_services import IdleServices
-from plait.intent.cluster.applications import container_ports, ending_hosts
+from plait.intent.cluster.applications import container_ports_by_project, ending_hosts
 from plait.intent.cluster.containers import Containers
 from plait.intent.cluster.host_states import HostState
 from plait.model.compose.applications import (
@@ -24,6 +25,7 @@ from plait.model.compose.applications import (
     ApplicationService,
     Machine,
     Mode,
+    by_application,
     hosts_of,
     open_services,
     running_ports,
@@ -79,18 +81,22 @@ async def application_problems(
     is_upgrading = not all_upgraded(state.live for state in hosts if state.live)
     # An older agent does not correct the records of its successor.
     outdated = dead | {state.host.name for state in hosts if state.live and not state.live.is_upgraded}
-    running = [one for one in containers.records if runs(one) and one.host not in outdated]
-    running = [one for one in running if not (one.unseen_since or one.is_one_off)]
-    for project in {application.project for application in applications}:
-        ports = await container_ports(store, project)
+    running = defaultdict[ProjectName, list[ContainerRecord]](list)
+    for record in containers.records:
+        if runs(record) and not (record.host in outdated or record.unseen_since or record.is_one_off):
+            running[ProjectName(record.project, record.application)].append(record)
+    projects = sorted({application.project for application in applications})
+    for project, ports in (await container_ports_by_project(store, projects)).items():
         ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]
         records = await read_all(store, {keys.group(id) for port in ports for id in port.groups})
-        groups = list(readable(Group, records))
+        groups, ports_of = {group.id: group for group in readable(Group, records)}, by_application(ports)
         for application in (each for each in applications if each.project == project):
-            deployment = _Deployment(application, reports, ports, held, running)
+            key, own = ProjectName(project, application.name), ports_of.get(application.name, ())
+            deployment = _Deployment(application, reports, own, held, running[key])
             problems += (replace(one, is_notice=is_upgrading) for one in deployment.of_separate_copies())
-            problems += deployment.problems(idle.just_stopped(ProjectName(project, application.name)))
-            for name in open_services(application, ports, groups):
+            problems += deployment.problems(idle.just_stopped(key))
+            own_groups = (groups[id] for port in own for id in port.groups if id in groups)
+            for name in open_services(application, own, own_groups):
                 problems.append(
                     deployment.problem(fault_kinds.SERVICE_OPEN(service=name, **deployment.named))
                 )
@@ -107,7 +113,7 @@ def _beside_stopped(failure: Problem, stopped: Iterable[str]) -> Problem:
 
 
 class _Deployment:
-    """An application beside the containers that its hosts have."""
+    """An application beside its ports and its running containers."""
 
     def __init__(
         self,
@@ -119,8 +125,7 @@ class _Deployment:
     ) -> None:
         self.named = {"application": application.name, "options": application.project_option}
         self._application, self._reports, self._held = application, reports, held
-        own = application.project, application.name
-        self._recorded = {(one.service, one.host) for one in running if (one.project, one.application) == own}
+        self._recorded = {(one.service, one.host) for one in running}
         self._ports = running_ports(application, ports)
         self._services = [
             application.service_named(name) or ApplicationService(name=name) for name in self._ports

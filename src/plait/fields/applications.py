@@ -1,14 +1,21 @@
 """The rows of an application and of its services."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import TypedDict
 
 from plait.fields.containers import variants
 from plait.intent import Intent
-from plait.intent.cluster.applications import container_ports, down_hosts
+from plait.intent.cluster.applications import container_ports_by_project, down_hosts
 from plait.intent.cluster.deployed import Deployed, is_stored, read_deployed
 from plait.intent.cluster.host_states import OneOffs
-from plait.model.compose.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.compose.applications import (
+    Application,
+    ApplicationService,
+    Mode,
+    by_application,
+    hosts_of,
+    running_ports,
+)
 from plait.model.compose.compose_projects import ProjectName, is_server, runs
 from plait.model.compose.service_data import ServiceData
 from plait.model.engines.container_records import EXITED, ContainerRecord
@@ -68,19 +75,19 @@ async def application_rows(intent: Intent, applications: Sequence[Application]) 
 
 
 async def rows_of(
-    store: Reader, applications: Iterable[Application], deployed: Deployed
+    store: Reader, applications: Collection[Application], deployed: Deployed
 ) -> list[ApplicationRow]:
     down, one_offs = await down_hosts(store), OneOffs([*deployed.containers.hosts.values()])
-    ports: dict[str, list[Port]] = {}
+    of_projects = await container_ports_by_project(store, (one.project for one in applications))
+    ports = {
+        project: by_application(port for port in own if port.host not in down and not one_offs.has(port))
+        for project, own in of_projects.items()
+    }
     rows: list[ApplicationRow] = []
     for application in applications:
         key = ProjectName(application.project, application.name)
-        if key.project not in ports:
-            of_project = await container_ports(store, key.project)
-            ports[key.project] = [
-                port for port in of_project if port.host not in down and not one_offs.has(port)
-            ]
-        with_ports, services = running_ports(application, ports[key.project]), deployed.services.get(key, {})
+        with_ports = running_ports(application, ports[key.project].get(key.name, ()))
+        services = deployed.services.get(key, {})
         is_placed = is_stored(application) and not application.is_ended
         rows.append(
             {

@@ -57,6 +57,7 @@ sort_option = click.option(
 watch_option = click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 
 POLL_S = 1.0
+_PROJECTS_AT_ONCE = 20
 _SAME = "remains"
 """As long as the longest other change, which keeps the columns in place."""
 
@@ -140,17 +141,12 @@ class Listing:
     async def run(
         self, find: "Callable[[Intent], Awaitable[Iterable[E]]]", index: Index | None, rows: RowsOf[E, R]
     ) -> Result[list[R]]:
-        """Return the rows of the objects of an intent's project; with `--all-projects` of each in turn."""
-        from plait.intent.lookup.listing import projects
+        """Return the rows of the objects of an intent's project; with `--all-projects` of each."""
 
-        async def whole(intent: "Intent") -> Rows:
-            intents = map(intent.within, await projects(intent.store)) if self.all_projects else [intent]
-            return [
-                row
-                for each in intents
-                for row in await rows(each, list(filter(self.keeps, await find(each))))
-            ]
+        async def of_one(intent: "Intent") -> Rows:
+            return await rows(intent, list(filter(self.keeps, await find(intent))))
 
+        whole = partial(_of_all_projects, of_one) if self.all_projects else of_one
         return await self._of_store(whole, index, rows)
 
     async def whole(self, rows: "Callable[[Intent], Awaitable[Sequence[R]]]") -> Result[list[R]]:
@@ -249,6 +245,25 @@ class Listing:
         if self._selection is not None:
             rows = self._selection.of(rows)
         return [self.in_short(row) for row in rows] if self.context.is_for_people else rows
+
+
+async def _of_all_projects(rows: "Callable[[Intent], Awaitable[Rows]]", intent: "Intent") -> Rows:
+    """Return the rows of each project. The projects share their reads, unless the store is a local file."""
+    import asyncio
+
+    from plait.intent.lookup.listing import projects
+    from plait.store.reads import portions
+    from plait.store.shared_reads import SharedReads
+
+    names = list(await projects(intent.store))
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return [row for name in names for row in await rows(intent.within(name))]
+    shared, found = intent.on(SharedReads(intent.store)), list[Rows]()
+    for portion in portions(names, _PROJECTS_AT_ONCE):
+        found += await asyncio.gather(*(rows(shared.within(name)) for name in portion))
+    return [row for own in found for row in own]
 
 
 def list_options(of: ListOf) -> Callable[[Work], Work]:

@@ -1,6 +1,6 @@
 """The states of members, functions and chains: whether their ports are up, and the results of probes."""
 
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Literal, get_args
 
 import msgspec
@@ -119,7 +119,7 @@ async def read_unrouted(
     from plait.intent.lookup.stored_view import Stored  # Listings of functions start faster without it.
 
     functions = [function for function in functions if function.networks]
-    ends = {chain.id: await _bound_ends(store, chain) for chain in chains if functions}
+    ends = await _bound_ends(store, list(chains)) if functions else {}
     apart = [
         (chain, function, port)
         for function in functions
@@ -139,14 +139,20 @@ async def read_unrouted(
     }
 
 
-async def _bound_ends(store: Store, chain: Chain) -> list[Port]:
-    """Return the ports at a chain's ends that are on a host."""
-    ids = {end.port for end in chain.ends}
-    for group in chain.groups:
-        members = await store.snapshot(keys.member.prefix(group))
-        ids.update(key.rpartition("/")[2] for key in members.items)
-    records = [key for id in sorted(ids) if (key := record_key(Port, id))]
-    return [port for port in readable(Port, await read_all(store, records)) if port.host is not None]
+async def _bound_ends(store: Store, chains: Sequence[Chain]) -> dict[str, list[Port]]:
+    """Return the ports at the ends of each chain (by id) that are on a host."""
+    groups = sorted({group for chain in chains for group in chain.groups})
+    members = dict(zip(groups, await store.snapshots(list(map(keys.member.prefix, groups))), strict=True))
+    ends = {
+        chain.id: {end.port for end in chain.ends}
+        | {key.rpartition("/")[2] for group in chain.groups for key in members[group].items}
+        for chain in chains
+    }
+    records = {key for ids in ends.values() for id in ids if (key := record_key(Port, id))}
+    bound = {
+        port.id: port for port in readable(Port, await read_all(store, records)) if port.host is not None
+    }
+    return {chain: [bound[id] for id in sorted(ids) if id in bound] for chain, ids in ends.items()}
 
 
 def _overview(

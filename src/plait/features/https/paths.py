@@ -42,9 +42,11 @@ async def read_backends(store: Store, project: str) -> list[SiteBackend]:
     """Raises StoreError."""
     routes = await HttpRoutes(store, project).list()
     services = await read_objects(store, Service, {keys.service(route.service) for route in routes})
+    sites = list(sites_of(routes, services))
+    snapshots = await store.snapshots([keys.backend.prefix(site.service.id) for site in sites])
     return [
         SiteBackend(site, backend.key, number)
-        for site in sites_of(routes, services)
-        for backend in readable(Backend, (await store.snapshot(keys.backend.prefix(site.service.id))).items)
+        for site, backends in zip(sites, snapshots, strict=True)
+        for backend in readable(Backend, backends.items)
         if (number := backend.target(site.port))
     ]

@@ -1,5 +1,6 @@
 """The problems of HTTP routes that the store shows. Each proxy's agent reports Caddy and its certificates."""
 
+import asyncio
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -17,7 +18,7 @@ from plait.features.https.model import (
 )
 from plait.features.https.records import REPORT, ROUTE
 from plait.features.https.syntax import DEVICES
-from plait.intent.cluster.containers import read_containers
+from plait.intent.cluster.containers import Containers, read_containers
 from plait.intent.errors import IntentError
 from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
@@ -33,7 +34,7 @@ from plait.model.security.policy import Group, Protocol
 from plait.model.services import Backend, Service
 from plait.store import keys, screened
 from plait.store.api import Store
-from plait.store.reads import read_all, read_item, readable
+from plait.store.reads import portions, read_all, read_item, readable
 from plait.store.relations import ports_of_backends
 
 
@@ -72,37 +73,47 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     records = await read_all(store, {keys.service(each.service) for each in routes})
     services = {each.id: each for each in readable(Service, records)}
     filtered = await _filtered(store, list(services))
-    found, by_name = [], {route.name: route for route in routes}
-    for route in sorted(routes, key=lambda each: (each.project, each.name)):
-        if (service := services.get(route.service)) is None:
-            continue  # It was deleted with the route after that was read.
-        if route.is_stopped:
-            notice = await _stopped(store, route)
-            found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, "stopped", (notice,)))
-            continue
+    by_name = {route.name: route for route in routes}
+    failing = {route.name for route in routes if _only_answers_fail(route, reports)}
+    if failing and await older_agents(store):
+        failing = set()
+    is_any_broken = failing or any(route.is_stopped for route in routes)
+    containers = await read_containers(store) if is_any_broken else Containers([], {})
+
+    async def fault_of(route: HttpRoute, service: Service) -> Fault | None:
+        if not hosts:
+            return faults.NO_PROXY()
         try:
             number = port_of(service, route.port)
         except Invalid as error:
-            problem: Fault | None = faults.NO_PORT.quoting(error)
-        else:
-            problem = await _denial(store, service, number) if service.id in filtered else None
-        if not hosts:
-            problem = faults.NO_PROXY()
-        if problem is None and _only_answers_fail(route, reports) and not await older_agents(store):
-            problem = await _failing(store, service)
+            return faults.NO_PORT.quoting(error)
+        if service.id in filtered and (denial := await _denial(store, service, number)):
+            return denial
+        return await _failing(store, service, containers) if route.name in failing else None
+
+    async def overview(route: HttpRoute) -> ObjectOverview:
+        if route.is_stopped:
+            notice = _stopped(route, containers)
+            return ObjectOverview(HttpRoute.kind, route.name, route.project, "stopped", (notice,))
+        problem = await fault_of(route, services[route.service])
         problems = (*([problem] if problem else ()), *_option_faults(route, by_name))
         condition = "ok" if all(fault.kind.is_notice for fault in problems) else "failing"
-        found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
+        return ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems)
+
+    # A service may have been deleted with its route after that was read.
+    served = sorted(
+        (one for one in routes if one.service in services), key=lambda one: (one.project, one.name)
+    )
+    found = [one for portion in portions(served) for one in await asyncio.gather(*map(overview, portion))]
     return (*found, *await _closed(store, routes), *await _lost(store, hosts))
 
 
-async def _stopped(store: Store, route: HttpRoute) -> Fault:
+def _stopped(route: HttpRoute, containers: Containers) -> Fault:
     """A release would be harmful after a crash, because the container still needs the name."""
     fault = faults.STOPPED(command=release_command(route))
-    containers = await read_containers(store, project=route.project)
-    for record in filter(containers.is_current, containers.records):
-        has_crashed = record.is_failing or (runs(record) and record.restarts)
-        if has_crashed and route.is_of(deployed_at(record.workload, record.host)):
+    crashed = (one for one in containers.records if one.is_failing or (one.restarts and runs(one)))
+    for record in filter(containers.is_current, crashed):
+        if record.project == route.project and route.is_of(deployed_at(record.workload, record.host)):
             logs = f"plait logs {shlex.quote(record.name)}@{record.host}{project_option(route.project)}"
             return fault.with_remedy(f"its container {record.name!r} has crashed, see '{logs}'")
     return fault
@@ -116,10 +127,10 @@ def _only_answers_fail(route: HttpRoute, reports: Sequence[ProxyReport]) -> bool
     )
 
 
-async def _failing(store: Store, service: Service) -> Fault:
+async def _failing(store: Store, service: Service, known: Containers) -> Fault:
     backends = readable(Backend, (await store.snapshot(keys.backend.prefix(service.id))).items)
     ports = list(readable(Port, await read_all(store, set(ports_of_backends(backends)))))
-    records = (await read_containers(store, project=service.project)).records
+    records = [record for record in known.records if record.project == service.project]
     containers = sorted({_logs_around(port.workload, records) for port in ports if port.workload})
     fault = faults.FAILING(containers=" ".join(containers[:3]), options=project_option(service.project))
     if not containers:

@@ -149,15 +149,16 @@ async def _to_deployed(store: Store, drops: Sequence[LastingDrop]) -> list[Lasti
     if not drops:
         return []
     placed = readable(Application, (await store.snapshot(keys.APPLICATIONS)).items)
-    ports = readable(Port, (await store.snapshot(keys.PORTS)).items)
     deployed = {(application.project, application.name) for application in placed if application.services}
-    deployed |= {(port.project, (port.workload or "").partition("/")[0]) for port in ports}
 
-    def is_deployed(drop: Drop) -> bool:
-        application, _, service = drop.destination.workload.partition("/")
-        return not service or (drop.project, application) in deployed
+    def is_deployed(lasting: LastingDrop) -> bool:
+        application, _, service = lasting.drop.destination.workload.partition("/")
+        return not service or (lasting.drop.project, application) in deployed
 
-    return [lasting for lasting in drops if is_deployed(lasting.drop)]
+    if not all(map(is_deployed, drops)):
+        ports = readable(Port, (await store.snapshot(keys.PORTS)).items)
+        deployed |= {(port.project, (port.workload or "").partition("/")[0]) for port in ports}
+    return list(filter(is_deployed, drops))
 
 
 async def _refused_names(store: Store, reports: Iterable[HostDrops]) -> list[ObjectOverview]:

@@ -6,9 +6,11 @@ from collections.abc import Iterable, Mapping
 from plait.features.suggest.edges import Node, members_of, node_of, nodes_of
 from plait.intent import Intent
 from plait.intent.policy.rules import rules_of
-from plait.intent.services.service_state import read_state
 from plait.model.entities import Port
 from plait.model.security.policy import Group, Rule
+from plait.model.services import Backend
+from plait.store import keys
+from plait.store.reads import readable
 
 
 class Directory:
@@ -35,8 +37,13 @@ class Directory:
 
 async def read_directory(intent: Intent) -> Directory:
     """Raises StoreError."""
-    states = [await read_state(intent.store, each) for each in await intent.services.list()]
-    services = {each.backend.key: state.service.name for state in states for each in state.backends}
+    balancers = await intent.services.list()
+    snapshots = await intent.store.snapshots([keys.backend.prefix(service.id) for service in balancers])
+    services = {
+        backend.key: service.name
+        for service, backends in zip(balancers, snapshots, strict=True)
+        for backend in readable(Backend, backends.items)
+    }
     return Directory(await intent.ports.list(), await intent.groups.list(), services)
 
 

@@ -50,11 +50,29 @@ from plait.store.reads import read_below, read_object, readable
 
 async def container_ports(store: Reader, project: str) -> list[Port]:
     """Return the ports in those networks of a project that a host's Docker has."""
-    claims, docked = await store.snapshots([names.name_key(Network, project, ""), keys.DOCKED])
-    networks = {claim.value.decode() for claim in claims.items.values()}
-    networks &= {key.removeprefix(keys.DOCKED).partition("/")[0] for key in docked.items}
-    snapshots = await store.snapshots([keys.port.prefix(id) for id in sorted(networks)]) if networks else []
-    return [port for snapshot in snapshots for port in readable(Port, snapshot.items)]
+    return (await container_ports_by_project(store, [project]))[project]
+
+
+async def container_ports_by_project(store: Reader, projects: Iterable[str]) -> dict[str, list[Port]]:
+    """As `container_ports`, for several projects."""
+    ports: dict[str, list[Port]] = {project: [] for project in projects}
+    if not ports:
+        return ports
+    *claims, docked = await store.snapshots(
+        [*(names.name_key(Network, one, "") for one in ports), keys.DOCKED]
+    )
+    owners = {
+        claim.value.decode(): project
+        for project, own in zip(ports, claims, strict=True)
+        for claim in own.items.values()
+    }
+    networks = sorted(
+        owners.keys() & {key.removeprefix(keys.DOCKED).partition("/")[0] for key in docked.items}
+    )
+    snapshots = await store.snapshots([keys.port.prefix(id) for id in networks]) if networks else []
+    for network, snapshot in zip(networks, snapshots, strict=True):
+        ports[owners[network]] += readable(Port, snapshot.items)
+    return ports
 
 
 async def down_hosts(store: Reader, *, also: Iterable[str] = ()) -> set[str]:

@@ -13,8 +13,8 @@ from plait.model.codec import decode
 from plait.model.entities import Health, Host, LiveHost, Port
 from plait.model.routing.external import HostSnatAddresses
 from plait.store import keys, screened
-from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
-from plait.store.reads import as_read, below, readable, reported
+from plait.store.api import MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision, Snapshot
+from plait.store.reads import as_read, below, portions, readable, reported
 
 _PREFIXES = (keys.INVENTORY, keys.HOSTS, keys.HEALTH, keys.EXITS)
 
@@ -124,24 +124,24 @@ async def read_host(store: Reader, name: str) -> tuple[HostState, Revision]:
 
 async def read_hosts(store: Reader, names: Sequence[str]) -> list[tuple[HostState, Revision]]:
     """As `read_host`, for several hosts. Unknown hosts are left out."""
-    states = [each for name in names if (each := await _read(store, name)) is not None]
+    patterns = keys.inventory, keys.host, keys.health, keys.agentless, keys.claim, keys.confined
+    states = []
+    for portion in portions(names, MAX_COMMIT_OPS // len(patterns)):
+        read = await store.get([key(name) for name in portion for key in patterns])
+        values, pool = {key: item.value for key, item in screened.among(read.items).items()}, pool_in(read)
+        exits = await store.snapshots([keys.exit.prefix(name) for name in portion])
+        for name, own in zip(portion, exits, strict=True):
+            inventory, live, health = (values.get(key(name)) for key in patterns[:3])
+            if inventory is not None or live is not None:
+                state = _state(
+                    name, inventory, live, health, [item.value for item in own.items.values()], pool
+                )
+                states.append((state, as_read(read.items, keys.inventory(name)).revision))
     # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
     if any(each.live is not None and each.host.silent_since is not None for each, _ in states):
         losses = HostReachability(await screened.live_hosts(store))
         return [(replace(each, lost_by=losses.lost_by(each.host.name)), at) for each, at in states]
     return states
-
-
-async def _read(store: Reader, name: str) -> tuple[HostState, Revision] | None:
-    wanted = (keys.inventory(name), keys.host(name), keys.health(name))
-    read = await store.get((*wanted, keys.agentless(name), keys.claim(name), keys.confined(name)))
-    found = screened.among(read.items)
-    inventory, live, health = (found[key].value if key in found else None for key in wanted)
-    if inventory is None and live is None:
-        return None
-    exits = (await store.snapshot(keys.exit.prefix(name))).items.values()
-    state = _state(name, inventory, live, health, [item.value for item in exits], pool_in(read))
-    return state, ABSENT if inventory is None else found[keys.inventory(name)].revision
 
 
 def _state(

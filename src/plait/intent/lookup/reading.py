@@ -3,7 +3,6 @@
 The agents' loader (`store/view_loader.py`) decides which objects these are.
 """
 
-import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from plait.intent.lookup import names
@@ -28,7 +27,7 @@ from plait.model.view.view import View
 from plait.store import keys, screened
 from plait.store.api import Item, Store
 from plait.store.kinds import kind_of
-from plait.store.reads import below, portions, read_all, readable
+from plait.store.reads import below, read_all, readable
 from plait.store.view_loader import (
     AddressesSource,
     GroupSource,
@@ -41,8 +40,6 @@ from plait.store.view_loader import (
     flow_sources,
 )
 
-_AT_ONCE = 32
-"""The number of concurrent reads."""
 _ROUTING = (NetworkSource, RouterSource)
 WITH_VRFS = (*_ROUTING, VrfSource)
 """For `surroundings`: also the networks that routers outside join."""
@@ -54,7 +51,6 @@ class ViewReader:
     def __init__(self, store: Store, host: str = "") -> None:
         self.stored = Stored()
         self._store = store
-        self._turns = asyncio.Semaphore(_AT_ONCE)
         self._loader = ViewLoader(View(host))
         self._read: set[str] = set()
         if host:
@@ -82,11 +78,13 @@ class ViewReader:
 
     async def endpoints(self, networks: Iterable[str]) -> None:
         """Read all ports of networks, and their announcements by hosts."""
-        await asyncio.gather(*map(self._endpoints, set(networks)))
+        if new := [network for network in sorted(set(networks)) if self._is_new(keys.port.prefix(network))]:
+            ports = list(readable(Port, await self._below(map(keys.port.prefix, new))))
+            await self._announced(ports, map(keys.reach.prefix, new))
 
     async def endpoint(self, port: Port) -> None:
         """Read one port, and its announcements by hosts."""
-        await self._announced([port], keys.reach.prefix(port.network, port.id))
+        await self._announced([port], [keys.reach.prefix(port.network, port.id)])
 
     def stranger(self, endpoint: Endpoint, host: LiveHost) -> None:
         """An endpoint that has no port: it gets one, with its network's subnets, on a host as ours are."""
@@ -163,43 +161,33 @@ class ViewReader:
                 (each.id, each) for each in readable(kind, below(found, kind_of(kind).prefix))
             )
 
-    async def _endpoints(self, network: str) -> None:
-        if self._is_new(keys.port.prefix(network)):
-            ports = list(readable(Port, await self._snapshot(keys.port.prefix(network))))
-            await self._announced(ports, keys.reach.prefix(network))
-
-    async def _announced(self, ports: Sequence[Port], prefix: str) -> None:
-        """Add ports, and their announcements below a prefix.
+    async def _announced(self, ports: Sequence[Port], prefixes: Iterable[str]) -> None:
+        """Add ports, and their announcements below some prefixes.
 
         A port also counts as announced if its status is up, because hosts may announce endpoints without the
         store. This misses addresses that several ports may have, and multicast groups.
         """
         self.stored.ports |= {port.id: port for port in ports}
-        self.stored.announce(readable(Endpoint, await self._snapshot(prefix)))
+        self.stored.announce(readable(Endpoint, await self._below(prefixes)))
         claims = self.stored.of(Endpoint)
         silent = {
             keys.status(port.host, port.id): port
             for port in ports
             if port.host is not None and keys.reach(port.network, port.id, port.host) not in claims
         }
-        for items in await asyncio.gather(*map(self._get, portions(list(silent)))):
-            for status in readable(PortStatus, items):
-                port = silent[keys.status(status.host, status.port)]
-                if status.state is PortState.UP and status.sequence == port.sequence:
-                    self.stored.announce([endpoint_of(port, status.host, reserved_groups(port))])
-
-    async def _get(self, wanted: Sequence[str]) -> Mapping[str, Item]:
-        async with self._turns:
-            return (await self._store.get(wanted)).items
+        for status in readable(PortStatus, await read_all(self._store, silent)):
+            port = silent[keys.status(status.host, status.port)]
+            if status.state is PortState.UP and status.sequence == port.sequence:
+                self.stored.announce([endpoint_of(port, status.host, reserved_groups(port))])
 
     def _is_new(self, prefix: str) -> bool:
         is_new = prefix not in self._read
         self._read.add(prefix)
         return is_new
 
-    async def _snapshot(self, prefix: str) -> Mapping[str, Item]:
-        async with self._turns:
-            return (await self._store.snapshot(prefix)).items
+    async def _below(self, prefixes: Iterable[str]) -> Mapping[str, Item]:
+        snapshots = await self._store.snapshots(list(prefixes))
+        return {key: item for snapshot in snapshots for key, item in snapshot.items.items()}
 
 
 async def read_of_host(store: Store, host: str) -> Stored:

@@ -4,7 +4,7 @@ Writing a rule compares its group and the group that it refers to, and leaves a 
 (`keys.reference`).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypedDict, Unpack
@@ -27,7 +27,7 @@ from plait.model.security.policy import PERSONAL, Action, AddressGroup, Directio
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Compare, KeyAt, Put, Revision, Store
 from plait.store.kinds import records_of_all
-from plait.store.reads import as_read, portions, read_below, read_item
+from plait.store.reads import as_read, decode_all, portions, read_item
 
 _RULE_BYTES = 4096
 """Room in a commit for the keys of a rule, and for its fields besides `sources`."""
@@ -217,8 +217,19 @@ class Rules(InProject):
 
 async def rules_of(store: Store, group: str) -> list[Rule]:
     """Return all rules of the group with this id, in the order in which they decide."""
-    rules = await read_below(store, Rule, keys.rule.prefix(group))
-    return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
+    return await rules_of_all(store, [group])
+
+
+async def rules_of_all(store: Store, groups: Iterable[str]) -> list[Rule]:
+    """As `rules_of`, for one group after the other."""
+    return [
+        rule
+        for snapshot in await store.snapshots([keys.rule.prefix(group) for group in groups])
+        for rule in sorted(
+            decode_all(Rule, snapshot.items),
+            key=lambda one: (one.direction, -one.priority, one.action, one.name),
+        )
+    ]
 
 
 async def record_sources(store: Store, sources: Mapping[str, tuple[str, ...]]) -> None:

@@ -55,17 +55,23 @@ def of_reviews(statements: Sequence[Entry], intent: Intent, project: Entities) -
 
 async def of_placements(statements: Sequence[Entry], intent: Intent) -> list[str]:
     """Return a warning for each unknown host of an application, and for each service that leaves a host."""
-    found: list[str] = []
-    for statement in statements:
+    import asyncio  # `plait export` needs no event loop.
+
+    from plait.store.shared_reads import SharedReads
+
+    applications = intent.on(SharedReads(intent.store)).applications
+
+    async def doubts(statement: Entry) -> list[str]:
         match statement:
             case Statement(object=PlacementObject(owner=name, name=service, hosts=hosts)) if hosts:
-                review = await intent.applications.review(name, service, hosts)
+                review = await applications.review(name, service, hosts)
             case Statement(object=ApplicationObject(name=name, default_hosts=hosts)) if hosts:
-                review = await intent.applications.review(name, None, hosts)
+                review = await applications.review(name, None, hosts)
             case _:
-                continue
-        found += (f"{statement.place}: {doubt}" for doubt in (*review.unknown_hosts, *review.warnings))
-    return found
+                return []
+        return [f"{statement.place}: {doubt}" for doubt in (*review.unknown_hosts, *review.warnings)]
+
+    return [line for lines in await asyncio.gather(*map(doubts, statements)) for line in lines]
 
 
 def _never_decides(rule: RuleObject, winners: Collection[RuleObject]) -> str:

@@ -363,6 +363,14 @@ def running_ports(application: Application, ports: Iterable[Port]) -> dict[str, 
     return dict(sorted(running.items()))
 
 
+def by_application(ports: Iterable[Port]) -> dict[str, list[Port]]:
+    """Return the ports of one project by the first part of their workloads."""
+    own: dict[str, list[Port]] = {}
+    for port in ports:
+        own.setdefault((port.workload or "").partition("/")[0], []).append(port)
+    return own
+
+
 def hosts_of(ports: Iterable[Port]) -> list[str]:
     return sorted({port.host for port in ports if port.host})
 

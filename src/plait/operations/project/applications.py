@@ -26,6 +26,7 @@ from plait.operations.objects import Collection
 from plait.operations.operation import Context, Operations, UsageError, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Columns, Result, Row, Table
+from plait.store.shared_reads import SharedReads
 
 _SERVICES = Columns(
     ("service", "mode", "belongs_to", "runs_on", "containers"),
@@ -75,16 +76,18 @@ async def list_(listing: Listing) -> Result[list[ApplicationRow]]:
 @APPLICATIONS.argument
 async def show(context: Context, application: str) -> Result[ApplicationRow]:
     """Show where each service belongs, and where it runs. 'plait ps' has the details of its containers."""
-    records = (await read_containers(context.store)).records
+    intent = context.intent.on(SharedReads(context.store))
+    deployed = await read_deployed(intent.store, intent.project)
+    records = deployed.containers.records
     namesakes = [record for record in records if record.project and record.application == application]
     hint = Scope(context.project, context.is_admin).hint(namesakes, f"{application!r} has containers")
     try:
-        found = await context.intent.applications.get_any(application)
+        found = await intent.applications.get_any(application)
     except NotFound as error:
         raise NotFound(error.problem, str(hint)) if hint else error from None
     if hint:
         context.remark(hint)
-    row = await APPLICATIONS.row(context.intent, found)
+    (row,) = await rows_of(intent.store, [found], deployed)
     return Result(row, [Table(row["services"], _SERVICES)])
 
 

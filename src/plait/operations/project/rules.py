@@ -15,7 +15,7 @@ from plait.intent.lookup.names import find_all, network_of_port
 from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
-from plait.intent.policy.rules import RuleSettings
+from plait.intent.policy.rules import RuleSettings, rules_of_all
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
@@ -227,8 +227,9 @@ async def list_(listed: Listing, group: str | None, counters: bool) -> Result[li
         return await counted(listed.context, found) if counters else found
 
     async def find(intent: Intent) -> list[Rule]:
-        groups = [each.id for each in await intent.groups.list()] if group is None else [group]
-        return [rule for each in groups for rule in await intent.rules.list(each)]
+        if group is not None:
+            return await intent.rules.list(group)
+        return await rules_of_all(intent.store, (each.id for each in await intent.groups.list()))
 
     if group is None:
         listed.columns = listed.columns._replace(always=("group", *listed.columns.always))
