@@ -376,7 +376,7 @@ a_changed_proxy_takes_effect() {
 }
 
 nginx_follows_an_app_on_another_host() {
-    say "nginx has the plain upstream again, and a rolling update gives the app another address"
+    say "nginx has the plain upstream again, so the app is stopped and started"
     sed -i s/pins.plait.internal:8000/app:8000/ "$pinboard/nginx.conf"
     play deploy 0 '-e @pins.yml'
     echo '# A new release.' >>"$pinboard/app/pins.py"
