@@ -19,7 +19,7 @@ from plait.model.engines.container_dns import ContainerDns, JoinedNetwork, Upstr
 from plait.model.entities import Network, Port
 from plait.model.security.policy import CLOSED, Group
 from plait.model.view.records import Change
-from plait.net.containers import dns_redirect
+from plait.net.containers import dns_redirect, nft
 from plait.net.containers.dns_redirect import GuardRules
 from plait.net.devices import namespaces
 from plait.net.docker import dockerd
@@ -169,10 +169,10 @@ async def test_the_status_names_a_container_that_could_pass_its_guard(
 
 
 def test_the_set_of_diverted_questions_is_bounded_but_reserves_no_memory(sandbox: Path) -> None:
-    with patch.object(dns_redirect, "_request", wraps=dns_redirect._request) as request:
+    with patch.object(nft.Table, "request", autospec=True, side_effect=nft.Table.request) as request:
         made = namespaces.inside(sandbox, dns_redirect.redirect)
     listed = namespaces.output("nsenter", f"--net={sandbox}", "nft", "list sets")
     made.close()
     assert "size 65535" in listed
-    (fields,) = (call.args[1] for call in request.call_args_list if call.args[0] == dns_redirect._NEW_SET)
+    (fields,) = (call.args[2] for call in request.call_args_list if call.args[1] == nft._NEW_SET)
     assert 9 not in fields  # NFTA_SET_DESC, which has the size

@@ -28,6 +28,7 @@ GATE = {
         "container_names",
         "container_names/test_first_answers.py::"
         "test_a_restricted_container_starts_behind_its_guard_while_no_resolver_can_start",
+        "container_names/test_without_tracker.py::test_dns_outlasts_a_live_restore_in_plait_and_after_it",
         "host_uplink/test_endpoint_settings.py::"
         "test_a_port_answers_by_both_ip_versions_while_each_has_a_gateway_of_its_own",
         "host_uplink/test_endpoint_settings.py::"

@@ -9,6 +9,7 @@ import dns.rcode
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines
+from tests.support.conntrack import is_tracking
 from tests.support.internet import PATIENCE_S, Internet, upstream_of
 
 from plait.lab.engine import Engine, start_engines
@@ -76,7 +77,15 @@ class Stub:
         return namespaces.output("nsenter", f"--net={self.namespace}", "nft", command)
 
     def tables(self) -> set[str]:
-        return {word for word in self.nft("list tables").split() if word.startswith("plait")}
+        """Return Plait's tables, without the one that stays in the place of Docker's rules."""
+        names = set(self.nft("list tables").split()) - {"plait-dns-docker"}
+        return {name for name in names if name.startswith("plait")}
+
+    def is_tracking(self) -> bool:
+        return namespaces.inside(self.namespace, is_tracking)
+
+    def waits_for_no_tracker(self) -> None:
+        wait_until(lambda: not self.is_tracking(), "the tracker is off")
 
 
 def exchange(opened: socket.socket, name: str, type: str = "A") -> set[str]:

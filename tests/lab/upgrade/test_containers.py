@@ -1,12 +1,17 @@
 """Containers run on, start and stop while their hosts have different versions."""
 
 import signal
-from contextlib import suppress
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import pytest
+from dns.message import ShortHeader
 from tests.earlier import unpack
 from tests.lab.conftest import lab_name
+from tests.lab.container_names.conftest import Stub
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import SERVE, address, page, says, start, status, taking
 from tests.lab.docker.test_identity import ROUTES, rebuild
@@ -97,6 +102,50 @@ def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path, 
         assert not says(engines["h2"], "exec", "old-h2", "ping", "-c", "1", "-W", "1", jailed)
         lab.wait_ready(*lab.hosts)
         assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+@contextmanager
+def looking_up(stub, name, expected):
+    """Look a name up by UDP and TCP during the block. Each lookup has two attempts, as with glibc."""
+    has_ended = threading.Event()
+
+    def look_up(kind):
+        with suppress(OSError, ShortHeader):  # A resolver that ends drops the queries that it has.
+            return stub(name, "A", kind)
+        return stub(name, "A", kind)
+
+    def repeat():
+        while not has_ended.wait(0.02):
+            assert look_up(socket.SOCK_DGRAM) == look_up(socket.SOCK_STREAM) == {expected}
+
+    with ThreadPoolExecutor(1) as pool:
+        lookups = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        lookups.result()
+
+
+def test_containers_keep_their_dns_through_an_upgrade_and_back(lab, tmp_path):
+    released = unpack(LAST_RELEASE.name, tmp_path)
+    for name in lab.hosts:
+        start_agent(lab, name, released)
+    h1, h2 = start_engines(lab.hosts.values()).values()
+    for engine in (h1, h2):
+        create_network("web", engine)
+    h1.docker("network", "create", "side")
+    far, near, beside = start(h2, "web", "far"), start(h1, "web", "near"), start(h1, "side", "beside")
+    h1.docker("network", "connect", "side", "near")
+    (stub := Stub(h1, "near")).waits_for("far", far)
+    for version in (THIS, released, THIS):
+        with looking_up(stub, "near.web", near), looking_up(stub, "beside", beside):
+            lab.host("h1").kill_agent(signal.SIGTERM)
+            start_agent(lab, "h1", version)
+            wait_until(
+                lambda new=version == THIS: stub.is_tracking() != new, "this version's rules are in force"
+            )
+            stub.waits_for("far", far)
 
 
 def test_containers_keep_their_images_labels_until_their_next_start(lab, tmp_path):

@@ -76,7 +76,8 @@ class DnsServers:
             networks = await self._searched_networks(container)
             upstream = self._upstream(container, (joined.network for joined in networks))
             namespace = container.network_settings.sandbox_key
-            is_inside = any(joined.network for joined in networks) and await self._forwards_inside()
+            is_in_plait = any(joined.network for joined in networks)
+            is_inside = is_in_plait and await self._forwards_inside()
             has_net_admin = container.host_config.has_net_admin or id in self._administered
             record = ContainerDns(
                 id,
@@ -86,6 +87,7 @@ class DnsServers:
                 has_net_admin,
                 is_inside and upstream is None,
                 has_ndots=all(joined.is_internal for joined in networks) and self._has_ndots(container),
+                dockerd=self._daemon.process.name if is_in_plait and self._daemon else "",
             )
         elif container is None:
             self._administered.discard(id)

@@ -23,6 +23,7 @@ from plait.features.dns.docker_daemon import DockerDaemon
 from plait.features.dns.guards import RETRY_S, Guards, not_redirected
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Intercepted
+from plait.features.dns.untracking import Untracking
 from plait.model.engines.docker import is_sandbox
 from plait.net.containers import dns_redirect
 from plait.net.devices import namespaces
@@ -42,6 +43,7 @@ class Interception(ContainerPart):
         self._resolver: socket.socket | None = None
         self._is_due = engine.wakes_on("ports of namespace", "containers of namespace")
         self._guards = Guards(engine, self._daemon, self._served)
+        self._untracking = Untracking(engine, self._daemon, self._served)
         self.subparts = (self._guards,)
 
     async def before_start(self, path: str, *, has_gateway: bool) -> None:
@@ -58,10 +60,6 @@ class Interception(ContainerPart):
         """Work for the running resolver, until it ends. Raises OSError."""
         loop = asyncio.get_running_loop()
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as resolver:
-
-            async def notice_end() -> None:
-                await loop.sock_recv(resolver, 1)
-
             await loop.sock_connect(resolver, str(self._handover))
             if listed := await loop.sock_recv(resolver, _LIST_BYTES):
                 served = msgspec.msgpack.decode(listed, type=list[Intercepted])
@@ -69,7 +67,7 @@ class Interception(ContainerPart):
                 self._served.update((sandbox.origin.path, sandbox) for sandbox in served)
                 self._use(resolver)
                 try:
-                    await until_one_ends(self._keep_redirects(resolver), notice_end())
+                    await until_one_ends(self._keep_redirects(resolver), self._untracking.serve(resolver))
                 finally:
                     self._use(None)
         raise ConnectionResetError("it closed the connection")
@@ -120,4 +118,5 @@ class Interception(ContainerPart):
                 resolver, [msgspec.msgpack.encode(served)], [opened.fileno() for opened in sockets]
             )
         self._served[path] = served
+        self._untracking.redirect_added(path)
         self._guards.redirect_added(path, may_have_guard=may_have_guard)

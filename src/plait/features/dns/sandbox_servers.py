@@ -4,6 +4,8 @@ agent         resolver              on a unix socket of the type SEQPACKET, in m
           <-- list[Intercepted]     all that it has, at the start of a connection
 Intercepted -->                     with the descriptors of a `Redirect`: serve it; without: close it
 Guarded -->                         with the owner of a `Guard`: keep it open; without: close it
+path -->                            lend the owner of that sandbox's `Redirect`
+          <-- Intercepted           with that descriptor; None: the sandbox is not served
 """
 
 import asyncio
@@ -26,7 +28,7 @@ from plait.net.processes.reexec import inherited_socket
 
 MAX_CONNECTIONS = 2048
 """The limit for one container. Further ones are closed: in the backlog they would block the relay's own."""
-_MESSAGE_BYTES = 8192
+MESSAGE_BYTES = 8192
 _PAUSE_S = 0.1
 
 
@@ -85,10 +87,13 @@ class SandboxServers:
 
     def _receive(self, agent: socket.socket) -> None:
         try:
-            data, descriptors, _, _ = socket.recv_fds(agent, _MESSAGE_BYTES, len(Redirect._fields))
-            message = msgspec.msgpack.decode(data, type=Intercepted | Guarded)
+            data, descriptors, _, _ = socket.recv_fds(agent, MESSAGE_BYTES, len(Redirect._fields))
+            message = msgspec.msgpack.decode(data, type=Intercepted | Guarded | str)
         except (OSError, msgspec.DecodeError):
             self._disconnect()
+            return
+        if isinstance(message, str):
+            self._lend(agent, self._servers.get(message))
             return
         if isinstance(message, Guarded):
             guards = list(map(_received, descriptors))
@@ -104,6 +109,15 @@ class SandboxServers:
         elif descriptors:  # This process has too many files. The agent connects again, and repeats it.
             for descriptor in descriptors:
                 socket.close(descriptor)
+            self._disconnect()
+
+    def _lend(self, agent: socket.socket, server: "_Server | None") -> None:
+        """This process lacks the capability to change its own table."""
+        served = server and Intercepted(server.origin, server.sockets.ports)
+        owners = [] if server is None else [server.sockets.owner.fileno()]
+        try:
+            socket.send_fds(agent, [msgspec.msgpack.encode(served)], owners)
+        except OSError:
             self._disconnect()
 
     def _disconnect(self) -> None:

@@ -42,7 +42,8 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
 
     `upstream` None: that of dockerd. With `has_net_admin` it or a sidecar can change the firewall of its
     namespace. `forwards_inside`: Docker asks the host's DNS servers from that namespace. `has_ndots`: its
-    resolver's options in effect set `ndots`; known only if all its networks are internal.
+    resolver's options in effect set `ndots`; known only if all its networks are internal. `dockerd`: the
+    process id of that resolver, which has other ports and rules after a live restore.
 
     A container of podman has only `servers`: its own, which the resolver asks in place of the host's.
     """
@@ -55,3 +56,4 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
     forwards_inside: bool = False
     servers: tuple[str, ...] = ()
     has_ndots: bool = False
+    dockerd: str = ""

@@ -54,6 +54,12 @@ class Snapshot:
         return _of_tables(_rules) != self._rules
 
 
+def is_in_use() -> bool:
+    """Whether this thread's namespace has any table of iptables-legacy. Raises OSError."""
+    lists = (Path("/proc/thread-self/net", family.names) for family in _FAMILIES)
+    return any(names.exists() and names.read_text() for names in lists)
+
+
 def _of_tables(read: Callable[[_Family], list[bytes]]) -> list[bytes]:
     found: list[bytes] = []
     for each in _FAMILIES:

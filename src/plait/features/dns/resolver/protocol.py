@@ -37,7 +37,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 11
+FORMAT = 12
 """Rises with what a resolver has to understand, so that another build of the same version is replaced."""
 
 
