@@ -31,7 +31,9 @@ GET_TABLE, DELETE_CHAIN, DELETE_RULES = 1, 5, 8
 _NFTABLES, _BATCH_BEGIN, _BATCH_END, _APPEND, _NESTED = 10, 16, 17, 0x800, 0x8000
 _NEW_TABLE, _DELETE_TABLE, _NEW_CHAIN, _NEW_RULE, _GET_RULE, _NEW_SET, _GET_GENERATION = 0, 2, 3, 6, 7, 9, 16
 _FLAGS = {_NEW_TABLE: CREATE, _NEW_CHAIN: CREATE, _NEW_SET: CREATE, _NEW_RULE: CREATE | _APPEND}
-_TIMED_AND_DYNAMIC, _UPDATE, _DELETE, _INTEGER = 0x30, 1, 2, 4
+_TIMED_AND_DYNAMIC, _UPDATE, _DELETE = 0x30, 1, 2
+_INTEGER, _PORT = 4, 13
+"""Types of keys. nft(8) can't restore its listing of a set of integers."""
 _VERDICT = 0
 _HEADER = struct.Struct("!BBH")  # nfgenmsg: family, version, subsystem
 
@@ -69,7 +71,7 @@ class Table(NamedTuple):
     def timed_set(self, name: bytes, *, key_bytes: int, timeout_ms: int) -> Request:
         # Without a size, the set starts small, and holds up to 65,535 keys. With that size, the kernel would
         # allocate 1 MB, and scan it every second. Source: Linux, `nft_rhash_init` and `nft_dynset_init`.
-        keys: Fields = {4: _INTEGER, 5: key_bytes, 11: timeout_ms.to_bytes(8)}
+        keys: Fields = {4: _PORT if key_bytes == 2 else _INTEGER, 5: key_bytes, 11: timeout_ms.to_bytes(8)}
         return self.request(_NEW_SET, {2: name, 3: _TIMED_AND_DYNAMIC, 10: 1, **keys})
 
 
