@@ -23,7 +23,6 @@ from tests.support.gossip.network import Weather
 
 from frame.compiled import restart_compiled
 from frame.day import PLAYED, play_day
-from frame.figures import percentile
 from frame.record import Record
 from plait.reach.gossip.knowledge import Changed, Event
 
@@ -129,20 +128,14 @@ def measure(record: Record, size: int, changes: int, quiet_s: float, loss: float
     record.add("bytes sent at rest", [(sent(cluster) - before) / size / quiet_s], at=at, unit="B/s a host")
     record.add(f"taken for dead in {quiet_s:g} s", [len(cluster.downs)], at=at, unit="hosts")
     before, began = sent(cluster), cluster.clock.now
-    add(record, "change known to all", agree(cluster, changes, churn=False), at)
+    record.add("change known to all", agree(cluster, changes, churn=False), at=at)
     spent = (sent(cluster) - before) / size / (cluster.clock.now - began)
     record.add(f"bytes sent at {CHANGES_PER_S} changes/s", [spent], at=at, unit="B/s a host")
     deaths = 1 if size > MOST_WITH_CHURN else min(size - 2, MOST_DEATHS)
-    add(record, "death known", find(cluster, deaths), at)
+    record.add("death known", find(cluster, deaths), at=at)
     if size <= MOST_WITH_CHURN:
         took = agree(cluster_of(size, loss), changes, churn=True)
-        add(record, "change known to all, under churn", took, at)
-
-
-def add(record: Record, what: str, took_ms: list[float], at: str) -> None:
-    """As measured, and the 99th percentile."""
-    record.add(what, took_ms, at=at)
-    record.add(f"{what}, p99", [percentile(took_ms, 99)], at=at)
+        record.add("change known to all, under churn", took, at=at)
 
 
 def rest_for_a_day(size: int, loss: float, cores: int) -> None:

@@ -219,7 +219,6 @@ def build(what: str, count: int) -> tuple[float, float, float, int]:
 
 def host(record: Record, share: float) -> None:
     for what, (full, _) in THINGS.items():
-        before = 0.0
         for count in (int(full * share / 2), int(full * share)):
             with get_context("fork").Pool(1) as pool:
                 all_s, one_ms, highest_mb, flows = pool.apply(build, (what, count))
@@ -227,9 +226,6 @@ def host(record: Record, share: float) -> None:
             record.add("host: view and flows", [all_s], at=at, unit="s CPU")
             record.add("host: one more", [one_ms], at=at, unit="ms CPU")
             record.add("host: memory", [highest_mb], at=at, unit="MB")
-            if before:
-                record.add("host: growth", [all_s / before], at=at, unit="×")
-            before = all_s
 
 
 # -- an agent and its switch
