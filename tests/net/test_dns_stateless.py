@@ -18,6 +18,7 @@ from plait.net.devices import namespaces
 
 pytestmark = [privileged, pytest.mark.ci]
 UDP, TCP = KINDS = socket.SOCK_DGRAM, socket.SOCK_STREAM
+SO_NO_CHECK = 11
 QUERY = bytes(12) + b"\x07example\x03com\0\0\x01\0\x01"
 _IPTABLES = """*nat
 :DOCKER_OUTPUT -
@@ -214,6 +215,46 @@ def test_a_late_nat_gets_the_same_queries_as_beside_dockers(sandbox, is_replaced
         assert sandbox.ask(kind, "127.0.0.2")() == ("docker" if relayed_to == "filter" else "plait")
 
 
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_filter_behind_a_masquerade_does_not_get_its_own_query(sandbox: Sandbox, is_replaced: bool) -> None:
+    if is_replaced:
+        sandbox.replace_nat()
+    run("ip address add 192.0.2.1/32 dev lo")
+    sandbox.listen("filter", "192.0.2.1", (5353, 5353))
+    run("iptables-nft -t nat -A POSTROUTING -d 192.0.2.1 -j MASQUERADE")
+    for protocol, kind, relay in zip(("udp", "tcp"), KINDS, (RELAY, DOCKER[0]), strict=True):
+        run(f"iptables-nft -t nat -I OUTPUT -s {relay} -p {protocol} --dport 53 -j DNAT --to 192.0.2.1:5353")
+        assert (sandbox.ask(kind, relay)(), sandbox.ask(kind)()) == ("filter", "docker")
+
+
+def test_the_response_of_a_server_at_the_relays_address_diverts_no_question(sandbox: Sandbox) -> None:
+    sandbox.replace_nat()
+    (server := sandbox.socket(UDP)).bind((RELAY, 53))
+    (client := sandbox.socket(UDP)).sendto(QUERY, (RELAY, 53))
+    server.sendto(*server.recvfrom(99))
+    assert (client.recv(99), sandbox.answering()) == (QUERY, {"plait"})
+
+
+@pytest.mark.parametrize("has_checksum", [False, True])
+@pytest.mark.parametrize("mtu_bytes", [1280, 65536])
+def test_large_datagrams_arrive_whole(sandbox: Sandbox, mtu_bytes: int, has_checksum: bool) -> None:
+    def send(sender: socket.socket, peer: tuple[str, int]) -> None:
+        sender.setsockopt(socket.SOL_SOCKET, SO_NO_CHECK, not has_checksum)
+        sender.sendto(data[:7], socket.MSG_MORE, peer)  # The kernel then computes a checksum also on `lo`.
+        sender.sendto(data[7:], peer)
+
+    sandbox.replace_nat()
+    run(f"ip link set lo mtu {mtu_bytes}")
+    data = QUERY + b"\0\x35" * 30_000
+    for source, name in (("127.0.0.1", "plait"), (RELAY, "docker")):
+        (client := sandbox.socket(UDP)).bind((source, 0))
+        (server := sandbox.servers[name][0]).settimeout(5)
+        send(client, DOCKER)
+        received, peer = server.recvfrom(len(data))
+        send(server, peer)
+        assert (received, client.recvfrom(len(data))) == (data, (data, DOCKER))
+
+
 def test_a_guard_still_keeps_queries_from_docker(sandbox: Sandbox) -> None:
     sandbox.stack.enter_context((guard := Guard()).owner)
     guard.set(GuardRules(sandbox.made.ports, frozenset()))
@@ -250,6 +291,14 @@ def test_rules_that_change_meanwhile_stay_as_they_are(sandbox: Sandbox) -> None:
     with patch.object(nft, "generation", return_value=generation), refusal:
         sandbox.replace_nat()
     assert docker_nat.read() == before
+
+
+def test_a_refusal_changes_nothing(sandbox: Sandbox) -> None:
+    before = docker_nat.read()
+    with nft.connect() as stranger, pytest.raises(PermissionError):
+        dns_stateless.replace_nat(stranger, sandbox.made.ports)
+    assert docker_nat.read() == before
+    assert (sandbox.answering(), sandbox.answering(relayed=True)) == ({"plait"}, {"docker"})
 
 
 def test_an_interrupted_change_is_finished_later(sandbox: Sandbox) -> None:

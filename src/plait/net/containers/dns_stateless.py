@@ -51,6 +51,11 @@ _IS_SYN += nft.expression(
     b"bitwise", {1: nft.REGISTER, 2: nft.REGISTER, 3: 1, 4: {1: b"\x12"}, 5: {1: b"\0"}}
 )
 _IS_SYN += nft.compare(b"\x02")
+_RELAYED = b"\0pl\0"
+"""The priority of a relayed query. NAT may change its source, and its mark belongs to the container."""
+_PRIORITY = 2  # NFT_META_PRIORITY
+_READ_PRIORITY = nft.expression(b"meta", {1: nft.REGISTER, 2: _PRIORITY})
+_SET_RELAYED = nft.load(_RELAYED) + nft.expression(b"meta", {2: _PRIORITY, 3: nft.REGISTER})
 _CLIENT = nft.read(nft.SOURCE_PORT, 2)
 _QUOTED_PROTOCOL, _QUOTED_PORT = (nft.TRANSPORT, 17), (nft.TRANSPORT, 30)
 """The protocol and the destination port of the packet in an ICMP error."""
@@ -106,22 +111,23 @@ def _to_docker(ports: Ports) -> Iterator[Request]:
 def _to_plait(ports: Ports) -> Iterator[Request]:
     # The relay connects to the listener's own port.
     rules = [nft.match(nft.DESTINATION, RELAYS[0]) + _ACCEPT]
-    for protocol, port, relay in zip(PROTOCOLS, ports, RELAYS, strict=True):
+    for protocol, port in zip(PROTOCOLS, ports, strict=True):
         rules.append(_IS_IPV4 + _is_response(protocol, port) + _rewrite(nft.SOURCE_PORT, _DNS_PORT))
-        diverted = _IS_IPV4 + nft.match(nft.SOURCE, relay) + _is_for_others() + _carries(protocol)
+        diverted = _IS_IPV4 + _READ_PRIORITY + nft.compare(_RELAYED) + _is_for_others() + _carries(protocol)
         diverted += _IS_SYN if protocol == socket.IPPROTO_TCP else b""
         rules += (diverted + key + nft.remember(DIVERTED) + _ACCEPT for key in question_keys(protocol))
     yield _TO_PLAIT.creation(nft.OWNER)
     yield diverted_set(_TO_PLAIT)
     yield _TO_PLAIT.timed_set(_EXEMPT, key_bytes=2, timeout_ms=_EXEMPT_MS)
-    is_unrelated = b"".join(nft.match(nft.SOURCE, relay, differs=True) for relay in RELAYS) + _ACCEPT
+    is_unrelated = nft.match(nft.SOURCE, _ADDRESS, differs=True)
+    is_unrelated += _READ_PRIORITY + nft.compare(_RELAYED, differs=True) + _ACCEPT
     yield from _TO_PLAIT.chain(b"responses\0", _ON_LOOPBACK, [is_unrelated, *rules])
     yield from _TO_PLAIT.chain(_INTERIM, _BEHIND_NAT, _client_queries(ports))
 
 
 def _client_queries(ports: Ports) -> Iterator[bytes]:
     yield _is_for_others() + _ACCEPT
-    yield from (nft.match(nft.SOURCE, relay) + _ACCEPT for relay in RELAYS)
+    yield from (nft.match(nft.SOURCE, relay) + _SET_RELAYED + _ACCEPT for relay in RELAYS)
     udp, tcp = (_IS_IPV4 + _is_query(protocol) for protocol in PROTOCOLS)
     yield from (udp + key + nft.is_in(DIVERTED) + _ACCEPT for key in question_keys(socket.IPPROTO_UDP))
     yield udp + _rewrite(nft.DESTINATION_PORT, ports[0])
