@@ -273,6 +273,8 @@ def test_a_guard_still_keeps_queries_from_docker(sandbox: Sandbox) -> None:
         ("iptables", "iptables-nft -A INPUT -j ACCEPT"),
         ("iptables", "iptables-nft -t nat -F"),
         ("iptables", "iptables-nft -t nat -D DOCKER_POSTROUTING 1"),
+        ("iptables", "iptables-nft -t nat -R OUTPUT 1 ! -d 127.0.0.11 -j DOCKER_OUTPUT"),
+        ("iptables", "iptables-nft -t nat -R OUTPUT 1 -d 127.0.0.11 -m owner --uid-owner 7 -j DOCKER_OUTPUT"),
         ("nftables", "nft flush chain ip docker-dns dns-snat"),
     ],
 )

@@ -27,6 +27,7 @@ def rule(chain: str, *terms: bytes, table: bytes = b"nat\0") -> Rule:
     return Rule(nft.Table(table), f"{chain}\0".encode(), tuple(sorted(terms)))
 
 
+TO_DOCKER = rule("queries", table=b"plait-dns-docker\0")
 JUMPS = [rule(chain, ADDRESS, f"DOCKER_{chain}\0".encode()) for chain in ("OUTPUT", "POSTROUTING")]
 DOCKERS = [
     *JUMPS,
@@ -65,7 +66,14 @@ def test_a_further_rule_keeps_the_nat() -> None:
 
 @pytest.mark.parametrize(
     ("rules", "has_legacy", "is_replaced"),
-    [(DOCKERS, False, True), (DOCKERS, True, False), (DOCKERS[1:], False, False), ([], False, False)],
+    [
+        (DOCKERS, False, True),
+        (DOCKERS, True, False),
+        (DOCKERS[1:], False, False),
+        ([], False, False),
+        ([TO_DOCKER], False, True),
+        ([TO_DOCKER, rule("INPUT", b"ct", table=b"filter\0")], False, False),
+    ],
 )
 def test_only_dockers_rules_in_nftables_are_replaced(monkeypatch, rules, has_legacy, is_replaced) -> None:
     monkeypatch.setattr(nft, "generation", lambda: b"7")
