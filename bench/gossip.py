@@ -1,7 +1,6 @@
 """How fast gossip converges, how soon it detects dead hosts, and what it costs; in virtual time.
 
     bench/run gossip [--sizes 3,100,1000,10000] [--changes 200] [--quiet-s 60] [--loss 0.05]
-    bench/run gossip --day [1000] [--loss 0.05] [--cores 1]
 
 The hosts are the real state machines with real packets, in one process and on a network that loses 5 % of
 them and delays the others by 0.1 to 2 ms. All take part in one network. Virtual time does not depend on the
@@ -9,8 +8,6 @@ machine or its load. The figures leave out the CPU time that real hosts would ad
 for signatures of the same size. The hosts know each other from the start. Under churn one host in a hundred
 dies each second, at least one every two seconds, and another one returns. More than 1,000 hosts get a rest of
 10 s, 10 changes, one death and no churn.
-
-`--day` simulates a day in which no host dies, which takes hours; it may be ended, and goes on the next time.
 """
 
 import argparse
@@ -21,8 +18,6 @@ from random import Random
 from tests.support.gossip.cluster import Cluster, Host
 from tests.support.gossip.network import Weather
 
-from frame.compiled import restart_compiled
-from frame.day import PLAYED, play_day
 from frame.record import Record
 from plait.reach.gossip.knowledge import Changed, Event
 
@@ -138,17 +133,6 @@ def measure(record: Record, size: int, changes: int, quiet_s: float, loss: float
         record.add("change known to all, under churn", took, at=at)
 
 
-def rest_for_a_day(size: int, loss: float, cores: int) -> None:
-    """Count the hosts that are declared dead during a day in which none dies."""
-    restart_compiled(PLAYED)
-    pieces = play_day(size, loss, cores)
-    record = Record("gossip-day")
-    at = f"{size:,} hosts"
-    record.add("had to say that they live", [sum(piece["accused"] for piece in pieces)], at=at, unit="times")
-    dead = sum(piece["taken_for_dead"] for piece in pieces)
-    record.add("taken for dead in a day", [dead], at=at, unit="hosts")
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -157,12 +141,7 @@ def main() -> None:
     parser.add_argument("--changes", type=int, default=200, help="changes for each size (default 200)")
     parser.add_argument("--quiet-s", type=float, default=60, help="virtual seconds at rest (default 60)")
     parser.add_argument("--loss", type=float, default=0.05, help="share of datagrams lost (default 0.05)")
-    parser.add_argument("--day", type=int, nargs="?", const=1000, help="only a day, of so many hosts (1000)")
-    parser.add_argument("--cores", type=int, default=1, help="for the day (default 1)")
     options = parser.parse_args()
-    if options.day:
-        rest_for_a_day(options.day, options.loss, options.cores)
-        return
     record = Record("gossip")
     # A full collection would walk through all hosts' lists of all hosts.
     gc.set_threshold(20_000, 10, 10**9)
