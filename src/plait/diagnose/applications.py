@@ -63,7 +63,8 @@ async def application_problems(
     applications = [application for application in stored if not application.is_ended]
     dead = {state.host.name for state in hosts if state.is_down} - held
     placed = {(application.project, application.name) for application in applications}
-    ends = [(one, await ending_hosts(store, one)) for one in stored if one.has_end]
+    ended = [one for one in stored if one.has_end]
+    ends = list(zip(ended, await ending_hosts(store, ended, containers.records), strict=True))
     ending = {(host, of, one.name) for one, at in ends for host in at for of in (one.project, UNWATCHED)}
     watched = [one for one in containers.records if (one.host, one.project, one.application) not in ending]
     idle = IdleServices(containers._replace(records=watched), applications, reports, time.time())

@@ -9,6 +9,7 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.diagnose import status
 from plait.intent import Intent
+from plait.intent.cluster import containers
 from plait.intent.cluster.applications import Applications
 from plait.intent.lookup import names
 from plait.model.codec import encode
@@ -260,6 +261,22 @@ def test_a_deployment_after_an_end_is_watched_and_does_not_keep_its_record(plait
     plait.put(Delete(keys.container("h2", old[1].id)))
     assert notices(plait, fault_kinds.APPLICATION_ENDING.code) == finish_end(plait) == []
     assert in_store(plait, lambda store: Intent(store).applications.list()) == []
+
+
+@pytest.mark.ci
+def test_the_status_decodes_no_container_again_for_an_ended_application(plait, monkeypatch) -> None:
+    def end(*names: str) -> int:
+        for name in names:
+            plait.put(*stored(container(f"{name}-db-1", "h2")))
+            plait("application", "end", name)
+        decodings.clear()
+        assert {one.partition(":")[0] for one in notices(plait, ending)} >= {*names}
+        return len(decodings)
+
+    decodings, decode, ending = [], containers._of_their_authors, fault_kinds.APPLICATION_ENDING.code
+    monkeypatch.setattr(containers, "_of_their_authors", lambda items: decodings.append(1) or decode(items))
+    agent_off(plait, "h2")
+    assert end("wiki") == end("blog", "shop")
 
 
 def test_an_end_does_not_wait_for_an_agent_that_is_down(plait, monkeypatch) -> None:

@@ -32,7 +32,8 @@ async def read_parts(store: Reader, application: Application) -> ApplicationPart
     of_services = running_ports(application, await container_ports(store, project)).values()
     ports = [port for own in of_services for port in own]
     by_host, networks = {}, {}
-    for host in sorted({*await hosts_with_parts(store, application), *application.hosts}):
+    (with_parts,) = await hosts_with_parts(store, [application], named)
+    for host in sorted({*with_parts, *application.hosts}):
         records = [record for record in named if record.host == host]
         bridges = [(one.bridge, one.network) for one in dockers if one.host == host and one.bridge]
         adopted = {network for bridge, network in bridges if bridge.compose_project == name}

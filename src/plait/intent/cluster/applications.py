@@ -6,6 +6,7 @@ has its data. Commands, the API and manifests get the doubts about a placement f
 
 import math
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -35,12 +36,14 @@ from plait.model.compose.applications import (
     DataMount,
     Machine,
     Mode,
+    by_application,
     hosts_of,
     running_ports,
 )
 from plait.model.compose.compose_projects import ProjectName, compose_projects, is_ending_on
 from plait.model.compose.service_data import GUIDE, ServiceData
 from plait.model.compose.volumes import taken_over, with_holders, without_service
+from plait.model.engines.container_records import ContainerRecord
 from plait.model.engines.docker import DockerNetwork
 from plait.model.entities import Network, Port
 from plait.store import keys
@@ -92,31 +95,41 @@ async def running_hosts(store: Reader, data: ServiceData) -> list[str]:
     return hosts_of(running_ports(data.application, ports).get(data.name, ()))
 
 
-async def hosts_with_parts(store: Reader, application: Application) -> list[str]:
-    """Return the hosts with its containers, or with an adopted network of its own that no other one uses."""
-    ports = [port for port in await container_ports(store, application.project) if not port.is_auxiliary]
-    own = [port for of_service in running_ports(application, ports).values() for port in of_service]
-    used = {(port.host, port.network) for port in ports}
-    hosts = {
-        docker.host
-        for docker in await read_below(store, DockerNetwork, keys.DOCKER)
-        if docker.bridge
-        and (docker.project, docker.bridge.compose_project) == (application.project, application.name)
-        if (docker.host, docker.network) not in used
-    }
-    records = (await read_containers(store, project=application.project)).records
-    services = compose_projects(records, ()).get(ProjectName(application.project, application.name), {})
-    hosts.update(record.host for of_service in services.values() for record in of_service)
-    return sorted(hosts.union(hosts_of(own)))
-
-
-async def ending_hosts(store: Reader, application: Application) -> list[str]:
-    """Return the hosts that still have parts which an end concerns."""
-    if not application.has_end:
+async def hosts_with_parts(
+    store: Reader, applications: Sequence[Application], records: Iterable[ContainerRecord]
+) -> list[list[str]]:
+    """Return for each the hosts with its containers, or with an adopted network that only it uses."""
+    if not applications:
         return []
-    records = (await read_containers(store)).records
+    hosts = defaultdict[ProjectName, set[str]](set)
+    used: set[tuple[str | None, str]] = set()
+    ports_of: dict[str, dict[str, list[Port]]] = {}
+    projects = sorted({one.project for one in applications})
+    for project, ports in (await container_ports_by_project(store, projects)).items():
+        ports = [port for port in ports if not port.is_auxiliary]
+        used.update((port.host, port.network) for port in ports)
+        ports_of[project] = by_application(ports)
+    for docker in await read_below(store, DockerNetwork, keys.DOCKER):
+        if docker.bridge and (docker.host, docker.network) not in used:
+            hosts[ProjectName(docker.project, docker.bridge.compose_project)].add(docker.host)
+    for key, services in compose_projects(records, ()).items():
+        hosts[key].update(record.host for of_service in services.values() for record in of_service)
+    for one in applications:
+        for own in running_ports(one, ports_of[one.project].get(one.name, ())).values():
+            hosts[ProjectName(one.project, one.name)].update(hosts_of(own))
+    return [sorted(hosts[ProjectName(one.project, one.name)]) for one in applications]
+
+
+async def ending_hosts(
+    store: Reader, ended: Sequence[Application], records: Sequence[ContainerRecord]
+) -> list[list[str]]:
+    """Return for each the hosts that still have parts which its end concerns. `records`: of all projects."""
+    named = defaultdict[str, list[ContainerRecord]](list)
+    for record in records:
+        named[record.application].append(record)
     return [
-        one for one in await hosts_with_parts(store, application) if is_ending_on(application, one, records)
+        [host for host in hosts if is_ending_on(one, host, named[one.name])]
+        for one, hosts in zip(ended, await hosts_with_parts(store, ended, records), strict=True)
     ]
 
 
@@ -362,7 +375,10 @@ class Applications(NamedObjects[Application]):
         async def make(failed: Failed) -> Plan[Application]:
             nonlocal hosts
             before, revision = await self.find(ref)
-            hosts = await ending_hosts(self.store, before) if before.has_end else ()
+            hosts = ()
+            if before.has_end:
+                records = (await read_containers(self.store)).records
+                (hosts,) = await ending_hosts(self.store, [before], records)
             if before.is_ended and not (hosts or before.volumes):
                 return plan_deletion(before, revision)
             after = replace(before, ended_at=0, ended_on=(), ended_containers=(), is_retired=before.is_ended)
