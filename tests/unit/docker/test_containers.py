@@ -101,16 +101,23 @@ async def test_a_container_is_inspected_again_until_its_first_check_after_a_paus
         pass
 
 
-async def test_a_deployment_keeps_a_container_drained_until_its_next_call(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_interrupted", [False, True])
+async def test_a_container_is_held_until_it_is_judged_or_its_predecessors_are_gone(
+    tmp_path: Path, is_interrupted: bool
+) -> None:
+    async def gone(_: str) -> None:
+        return None
+
     site = site_of(
         Config(host="h1", state_dir=tmp_path), MemoryStore(), Engine("h1"), ask_docker=Dockerd().ask
     )
     plugin, due = DockerPlugin(site, Attachments(site)), []
-    plugin._follower._inspect_later = due.append
-    for project, ids, readiness, inspections in (
-        ("shop", ["c"], Readiness.STOPPING, ["c"]),
-        ("other", [], Readiness.STOPPING, ["c"]),
-        ("shop", [], Readiness.READY, ["c", "c"]),
-    ):
-        await plugin.handlers()["hold"]({"project": project, "ids": ids})
-        assert (plugin._follower._readiness(inspected()), due) == (readiness, inspections)
+    follower, hold = plugin._follower, plugin.handlers()["hold"]
+    follower._inspect_later, follower._engine.container = due.append, gone
+    await hold({"ids": ["c"], "beside": ["a", "b"]})
+    await hold({"ids": ["d"], "beside": ["a"]})
+    await follower._inspect("a")
+    assert follower._readiness(inspected()) is Readiness.STOPPING
+    due.clear()
+    await (follower._inspect("b") if is_interrupted else hold({"ids": ["c"], "beside": []}))
+    assert (follower._readiness(inspected()), due, follower._held) == (Readiness.READY, ["c"], {})

@@ -11,6 +11,7 @@ import pytest
 from tests.unit.docker.compose.world import BLANK, NETWORK, Instance, mounting
 from tests.unit.docker.test_deploy import ROLLS, project
 
+from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import ClusterFacts
 from plait.docker.deploy import backends, changes, deploying, services, sites
 from plait.docker.deploy.judge import Answer, Finding, Verdict
@@ -24,10 +25,10 @@ WEB = {"labels": {"plait.http": "a.example:80"}, "depends_on": {"api": {}}, "ima
 API = {"labels": {"plait.service": "api:80:8000"}}
 
 
-def container(service, number=1, *, settings=API, program="app"):
-    shown = msgspec.to_builtins(Instance(service, number, "", "always", "running").inspected())
+def container(service, number=1, *, settings=API, program="app", status="running"):
+    shown = msgspec.to_builtins(Instance(service, number, "", "always", status).inspected())
     shown["Config"]["Labels"] |= settings["labels"]
-    shown["State"]["StartedAt"] = "2020-01-01T00:00:00Z"
+    shown["State"]["StartedAt"] = f"{'0001' if status == 'created' else '2020'}-01-01T00:00:00Z"
     shown["NetworkSettings"]["Networks"][NETWORK]["IPAddress"] = f"10.0.{len(service)}.{number}"
     shown["NetworkSettings"]["SandboxKey"] = shown["Id"]
     return msgspec.convert(shown | {"Path": program, "Mounts": []}, Container)
@@ -112,6 +113,13 @@ def test_no_request_goes_to_a_databases_port():
         ("proxy_pass http://shop.plait.internal; # proxy_pass http://api;", True, True),
         ("resolver 127.0.0.11; set $a api; proxy_pass http://$a;", True, True),
         ("root /srv/api;", False, True),
+        ("proxy_pass https://api.example.com;", True, True),
+        ("upstream a { server api.example.com:443; } proxy_pass http://a;", True, True),
+        ("proxy_pass http://api.shop_default:80;", True, False),
+        ("proxy_pass http://api.h1.plait.internal./;", True, False),
+        ("location / { root /srv; add_header Link http://api; } include mime.types;", True, True),
+        ("location / { set $a api; include snippets/proxy; }", True, False),
+        ("db_pass = secret; location / { set $a api; include snippets/proxy; }", True, False),
     ],
 )
 @pytest.mark.parametrize("mounted", ["", "/site.conf"])
@@ -128,6 +136,23 @@ def test_a_site_uses_the_services_that_its_configuration_names(text, is_used, ro
             cluster = ClusterFacts(host="h1", stored=BLANK, runs_on={"web": hosts})
             way = changes.plan(own, cluster, ["api"], {})["api"].way
             assert (way is changes.Way.ROLL) is (rolls or not hosts)
+
+
+@pytest.mark.parametrize(("image", "rolls"), [("nginx:alpine", True), ("acme/nginx:1", False)])
+def test_only_the_official_image_adds_no_backend_to_a_mounted_static_site(monkeypatch, image, rolls):
+    monkeypatch.setattr(backends, "_settings", lambda *_: "server { location / { root /srv; } }")
+    own = project(web=WEB | {"image": image}, api=API)
+    cluster = ClusterFacts(host="h1", stored=BLANK, runs_on={"web": ["h2"]})
+    assert bool(backends.remembered(own, cluster, "api", [])) is not rolls
+
+
+@pytest.mark.parametrize(("zone", "rolls"), [("plait.internal", True), ("example.com", False)])
+def test_a_variable_of_an_nginx_names_a_service_only_in_the_clusters_zone(zone, rolls):
+    api = ROLLS | {"labels": {"plait.service": "shop:80"}}
+    web = WEB | {"depends_on": {}, "environment": {"API": "https://api.example.com/v1"}}
+    own = dataclasses.replace(project([container("api", settings=api)], web=web, api=api), dns_zone=zone)
+    cluster = ClusterFacts(host="h1", stored=BLANK, runs_on={"web": ["h2"]})
+    assert (changes.plan(own, cluster, ["api"], {})["api"].way is changes.Way.ROLL) is rolls
 
 
 @pytest.mark.parametrize(
@@ -223,10 +248,43 @@ def test_no_up_replaces_a_service_together_with_its_dependents(begin, monkeypatc
     host = Host([*map(container, settings)], {})
     rollout, ups = begin(host, **settings), []
     monkeypatch.setattr(Rollout, "up", lambda _, names, *flags: ups.append((names, *flags)))
-    monkeypatch.setattr(Rollout, "hold", lambda *_: None)
     due = {name: changes.Change(name, changes.Way.REPLACE, ()) for name in ("db", "cache", "web")}
     deploying._replace(rollout, due, dict(due))
     assert ups == [(["db"], "--no-start"), (["cache"], "--no-start"), ([*settings], "--detach")]
+
+
+@pytest.mark.parametrize("is_partial", [False, True])
+def test_a_rolling_update_starts_the_dependency_that_was_replaced_for_it(begin, monkeypatch, is_partial):
+    host, started = Host([container("db"), old := container("api")], {}), []
+    rollout = dataclasses.replace(begin(host, db={}, api=API | needing("db")), is_partial=is_partial)
+
+    def up(_, step, *flags):
+        if "--detach" in flags:
+            needed = () if "--no-deps" in flags else services.needs(config, step.services)
+            started.append({*step.services, *needed})
+
+    config = rollout.watcher.project.config
+    monkeypatch.setattr(Executor, "up", up)
+    monkeypatch.setattr(Rollout, "hold", lambda *_, **__: None)
+    due = changes.Change("db", changes.Way.REPLACE, ()), changes.Change("api", changes.Way.ROLL, [old])
+    deploying._roll(rollout, rollout.counts, {change.service: change for change in due})
+    assert started == [{"db", "api"}]
+
+
+@pytest.mark.parametrize(
+    ("db", "status", "starts"),
+    [
+        ({}, "created", True),
+        ({}, "exited", False),
+        (needing("api", condition="service_completed_successfully"), "created", False),
+    ],
+)
+def test_a_failure_starts_the_database_that_was_replaced_and_not_started_yet(begin, db, status, starts):
+    host = Host([container("db")], {})
+    rollout = begin(host, with_data=["db"], db=db)
+    host.containers = [container("db", 2, status=status)]
+    roll_back(rollout, {}, ())
+    assert host.commands == [("start", "shop-db-2")] * starts
 
 
 @pytest.mark.parametrize("status", [200, 500])
@@ -236,12 +294,21 @@ def test_a_new_container_is_held_from_before_its_start_until_it_has_answered(beg
     rollout, steps = begin(host, api=site), host.commands
 
     def up(_, names, flag, *flags, more):
-        host.containers = [old, container("api", 2, settings=site)]
+        new = container("api", 2, settings=site, status="created" if flag == "--no-start" else "running")
+        host.containers = [old, new]
         steps.append(flag)
 
     monkeypatch.setattr(Rollout, "up", up)
-    monkeypatch.setattr(Rollout, "hold", lambda _, ids: steps.append(ids))
+    monkeypatch.setattr(Rollout, "hold", lambda _, ids, beside=(): steps.append((ids, [*beside])))
     with suppress(Failure):
         rollout.roll("api", [old])
-    end = [[], ("stop", "shop-api-1")] if status == 200 else [("stop", "shop-api-2")]
-    assert steps[:-1] == ["--no-start", ["shop-api-2"], "--detach", *end]
+    end = [(["shop-api-2"], []), ("stop", "shop-api-1")] if status == 200 else [("stop", "shop-api-2")]
+    assert steps[:-1] == ["--no-start", (["shop-api-2"], ["shop-api-1"]), "--detach", *end]
+
+
+def test_a_return_to_the_serving_release_after_an_interruption_does_not_hold_it(begin, monkeypatch):
+    host, held = Host([container("api"), unjudged := container("api", 2)], {}), []
+    monkeypatch.setattr(Rollout, "up", lambda *_, **__: None)
+    monkeypatch.setattr(Rollout, "hold", lambda _, ids, beside=(): held.extend(ids if beside else ()))
+    begin(host).roll("api", [unjudged])
+    assert (held, host.commands) == ([], [("stop", "shop-api-2"), ("rm", "shop-api-2")])

@@ -67,6 +67,7 @@ class Project:
     """Empty if it is unknown."""
     registered: frozenset[str] = frozenset()
     """The project's jobs that Docker has, whatever the files say."""
+    dns_zone: str = "plait.internal"
 
     @cached_property
     def own(self) -> list[Container]:

@@ -54,8 +54,7 @@ class Mover:
         if project.agent is None:
             agentless.network_file(project.config)  # Its refusals have better remedies than the driver's.
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
-            zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
-            resolver = Resolver(zone, default_setting("search"), default_setting("options"))
+            resolver = Resolver(project.dns_zone, default_setting("search"), default_setting("options"))
             planning = partial(
                 agentless.plan_move, resolver=resolver, request=request, kernel=read_kernel(())
             )

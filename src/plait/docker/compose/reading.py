@@ -126,6 +126,8 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         registered=registered,
         volatile=_volatile(config),
     )
+    if zone := caller.in_file("dns_zone", str)[0]:
+        project = replace(project, dns_zone=zone)
     return with_contents(project, clients), replace(clients, texts=texts)
 
 

@@ -84,7 +84,7 @@ class ContainerFollower:
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
         self._held: dict[str, frozenset[str]] = {}
-        """By Compose project, the new containers that a deployment has not judged yet."""
+        """The new containers that a deployment has not judged yet, each with those that it is to replace."""
         self._postponed: set[str] = set()
         """The containers whose inspection waits until Docker takes connections again."""
         self._created: set[str] = set()
@@ -231,19 +231,26 @@ class ContainerFollower:
             members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
             self._reconciler.put_later(replace(record, members=tuple(members)))
 
-    def hold(self, project: str, ids: frozenset[str]) -> None:
-        """Keep these containers of a Compose project drained, in place of those of the last call."""
-        for id in ids ^ self._held.pop(project, frozenset()):
+    def hold(self, ids: Collection[str], *, beside: frozenset[str]) -> None:
+        """Keep containers drained while one of those `beside` them exists. Without any, release them."""
+        for id in ids:
+            if beside:
+                self._held[id] = beside
+            else:
+                self._held.pop(id, None)
             self._inspect_later(id)
-        if ids:
-            self._held[project] = ids
+
+    def _end_holds(self, gone: str) -> None:
+        """A deployment that was killed releases nothing, and another tool may finish its work."""
+        self._held.pop(gone, None)
+        for id in [id for id, beside in self._held.items() if gone in beside]:
+            self.hold([id], beside=self._held[id] - {gone})
 
     def _readiness(self, container: Container) -> Readiness:
         if not container.state.is_healthy:
             return Readiness.UNREADY
         is_stopping = not container.stop_signals.isdisjoint(self._signals.get(container.id, ()))
-        is_held = container.id in self._held.get(container.origin.project, ())
-        return Readiness.STOPPING if is_stopping or is_held else Readiness.READY
+        return Readiness.STOPPING if is_stopping or container.id in self._held else Readiness.READY
 
     def _view_changed(self, dirty: set[Key]) -> None:
         """Inspect the containers that have lost a port, or for which a changed router may be a problem."""
@@ -414,6 +421,7 @@ class ContainerFollower:
         self._queue.report(id, self._inspect, problems)
         if container is None:
             self._inventory.titles.pop(id, None)
+            self._end_holds(id)
         return container is None or not may_change_silently(container)
 
     async def _list_created(self, id: str) -> bool:

@@ -7,7 +7,7 @@ under its name gets its former address (`driver/endpoints.py`), unlike one that 
 """
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,6 +21,7 @@ from plait.net.docker.containers import Container
 
 _OF_DATABASES = (1433, 3306, 5432, 5672, 6033, 6379, 6432, 9042, 9092, 11211, 26379, 27017)
 """Also of their poolers, of caches and of brokers, which may have no data."""
+_PASS = r"\b(?:proxy|\w+gi|grpc|memcached)_pass\s+"
 
 
 def ports_of(container: Container) -> Iterator[Site]:
@@ -74,12 +75,27 @@ def _resolved_once(project: Project, front: str) -> set[str]:
     `depends_on` count. The official image fills its templates from the container's variables.
     """
     text, service = re.sub("#.*", "", _settings(project, front)), project.config.services[front]
-    if not re.search(r"_pass\s", text):
-        return {*service.depends_on, *judge.HOST_NAME.findall(text)} if "nginx" in service.image else set()
-    text = re.sub(r"\$\{?(\w+)\}?", lambda found: service.environment.get(found[1]) or found[0], text)
-    passed = {*re.findall(r"_pass\s+(?:\w+://)?([\w-]+)[^;$]*;", text)}
-    servers = re.findall(r"\bserver\s+([\w-]+)(?![^;]*\bresolve\b)", text)
-    return passed.difference(re.findall(r"\bupstream\s+([\w-]+)", text)).union(servers)
+    if re.search(_PASS, text):
+        text = re.sub(r"\$\{?(\w+)\}?", lambda found: service.environment.get(found[1]) or found[0], text)
+        passed = {*re.findall(_PASS + r"(?:\w+://)?([\w.-]+)[^;$]*;", text)}
+        servers = re.findall(r"\bserver\s+([\w.-]+)(?![^;]*\bresolve\b)", text)
+        return _own_names(
+            project, {*servers, *passed.difference(re.findall(r"\bupstream\s+([\w.-]+)", text))}
+        )
+    is_official = re.fullmatch(r"(.*library/)?nginx([:@].*)?", service.image)
+    includes = any("mime." not in file for file in re.findall(r"\binclude\s+(\S+)", text))
+    is_static = is_official and re.search(r"\blocation\s[^;]*\{", text) and not includes
+    if is_static or "nginx" not in service.image:
+        return set()
+    return {*service.depends_on, *_own_names(project, re.findall(judge.HOST_NAME.pattern + r"[\w.-]*", text))}
+
+
+def _own_names(project: Project, hosts: Iterable[str]) -> set[str]:
+    """Return the `api` of `api`, `api.NETWORK` and `api.plait.internal`, but not of `api.example.com`."""
+    domains = project.dns_zone, "internal", *(network.name for network in project.config.networks.values())
+    endings = tuple(f".{domain.rstrip('.')}" for domain in domains)
+    names = (host.rstrip(".") for host in hosts)
+    return {name.partition(".")[0] for name in names if "." not in name or name.endswith(endings)}
 
 
 def _balancer(project: Project, name: str) -> str:

@@ -171,7 +171,6 @@ def _replace(rollout: Rollout, due: Collection[str], pending: dict[str, Change])
     """Make the `pending` changes, and start the rest. `due`: the services for which a change was planned."""
     watcher, config = rollout.watcher, rollout.watcher.project.config
     _roll(rollout, rollout.counts, pending)
-    rollout.hold([])  # An interrupted deployment may have left some.
     _prepare(rollout, services.needs(config, rollout.counts), pending)
     for change in pending.values():
         if change.old:

@@ -30,6 +30,9 @@ def roll_back(
                 has_data=name in rollout.with_data, has_former=bool(kept), is_to_blame=is_to_blame
             )
             states[name] = f"stays new, because {why}" if why else _restore(rollout, name, kept)
+            if why and (name, "") in watcher.worked:
+                with suppress(Invalid):  # The step that starts a replaced dependency may have failed.
+                    rollout.start_created(own)
         elif stopped := [c.id for c in own if (name, "") in watcher.worked and _was_stopped(c, rollout)]:
             with suppress(Invalid):  # The last lines report it, and the deployment's error must not be lost.
                 watcher.docker.run("start", *stopped)

@@ -48,9 +48,11 @@ class Rollout:
     def step(self, names: Sequence[str], more: int = 0) -> steps.Start:
         """Return the start of some services, with `more` containers than each is to have."""
         config = self.watcher.project.config
-        needs = set() if self.is_partial else services.needs(config, names) & self.counts.keys()
+        needs = services.needs(config, names) & self.counts.keys()
         counts = {name: self.counts[name] + more * (name in names) for name in {*names, *needs}}
         scales = {name: count for name, count in counts.items() if count != config.services[name].replicas}
+        if self.is_partial:  # With `--no-deps`, Compose starts only the dependencies that are named.
+            names = [*names, *sorted(needs.difference(names))]
         return steps.Start(names, scales, deploys=True, with_dependencies=not self.is_partial)
 
     def up(self, names: Sequence[str], *flags: str, more: int = 0) -> None:
@@ -74,10 +76,14 @@ class Rollout:
             if failure.findings or not (is_excused and _AWAITED_IN_VAIN.search(str(failure))):
                 raise
             watcher.clients.caller.warn(f"not judged: {failure}")
-            for container in (container for container in own if not container.has_run):
-                needs = watcher.project.config.services[container.origin.service].depends_on.values()
-                if all(how.get("condition") != "service_completed_successfully" for how in needs):
-                    watcher.docker.run("start", container.id)
+            self.start_created(own)
+
+    def start_created(self, containers: Collection[Container]) -> None:
+        """Start those that Compose has only created, unless they wait for the end of a job."""
+        for container in (container for container in containers if not container.has_run):
+            needs = self.watcher.project.config.services[container.origin.service].depends_on.values()
+            if all(how.get("condition") != "service_completed_successfully" for how in needs):
+                self.watcher.docker.run("start", container.id)
 
     def roll(self, name: str, old: Sequence[Container]) -> None:
         """Start a service's new containers beside the old ones, and remove those once the new ones work."""
@@ -85,23 +91,23 @@ class Rollout:
         self.remove([container for container in watcher.inspect([name]) if not container.has_process])
         try:
             self.up([name], "--no-start", "--no-recreate", more=len(old))
-            self.hold([c.id for c in watcher.inspect([name]) if c.id not in ids])
+            self.hold([c.id for c in watcher.inspect([name]) if not c.has_run], beside=ids)
             self.up([name], "--detach", "--no-recreate", more=len(old))
             has_answered = any(site for service, site in watcher.worked if service == name)
             watcher.verify([name], patience_s=0, asks=has_answered, but=ids)
         except Invalid:
             self.remove([container for container in watcher.inspect([name]) if container.id not in ids])
             raise
-        self.hold([])
+        self.hold([c.id for c in watcher.inspect([name]) if c.id not in ids])
         self.reload_nginx()
         self.remove(old)
         self.reload_nginx()
 
-    def hold(self, ids: Sequence[str]) -> None:
-        """Let only these containers of the project get no requests while their load balancers have others."""
-        caller, name = self.watcher.clients.caller, self.watcher.project.config.name
-        with suppress(Invalid):  # The host may have no agent.
-            caller.wait(ask_agent(caller.agent_socket, "hold", project=name, ids=ids))
+    def hold(self, ids: Sequence[str], *, beside: Collection[str] = ()) -> None:
+        """Drain containers while one of those `beside` them exists. Without any, release them."""
+        caller = self.watcher.clients.caller
+        with suppress(Invalid):  # The host may have no agent, or an older one.
+            caller.wait(ask_agent(caller.agent_socket, "hold", ids=ids, beside=beside))
 
     def verify(self, names: Collection[str]) -> None:
         """Judge some services."""

@@ -77,8 +77,8 @@ _VIA = 0
 
 
 class _Held(msgspec.Struct, frozen=True):
-    project: str
     ids: frozenset[str]
+    beside: frozenset[str]
 
 
 def swarm_socket(config: Config) -> Path:
@@ -136,7 +136,7 @@ class DockerPlugin(Part):
     async def _hold(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker deploy`. Raises NotNow."""
         held = read_call("hold", request, _Held)
-        self._follower.hold(held.project, held.ids)
+        self._follower.hold(held.ids, beside=held.beside)
 
     async def _note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""

@@ -61,6 +61,7 @@ async def read(tmp_path, monkeypatch):
 
     monkeypatch.setattr(reading, "host_state", host_state)
     caller = SimpleNamespace(agent_socket="", wait=asyncio.run, warn=print)
+    caller.in_file = lambda name, _: ({"dns_zone": "lan.example"}.get(name), "")
 
     def folder(name):
         own = (file for file in (tmp_path / "compose.yaml", tmp_path / LINK) if file.exists())
@@ -181,6 +182,10 @@ async def test_a_handover_takes_the_path_by_which_a_confined_host_may_write(read
     handover = Handover("db", Machine("h1", "a"), "h2", (), False, (), True)
     await asyncio.to_thread(Executor(project, clients).take, steps.TakeData(handover))
     assert (await through_manager.applications.get("shop")).hosts_with_data == {"h1"}
+
+
+async def test_the_facts_have_the_configured_dns_zone(read):
+    assert (await read())[0].dns_zone == "lan.example"
 
 
 async def test_the_facts_have_the_versions_of_compose_and_docker(read):
