@@ -177,7 +177,7 @@ async def test_a_handover_takes_the_path_by_which_a_confined_host_may_write(read
     project, clients = await read()
     through_manager = Intent(MemoryStore())
     await through_manager.applications.place("shop", "db", ["h1"])
-    monkeypatch.setattr("plait.docker.compose.executor.for_member", lambda *_: through_manager.store)
+    monkeypatch.setattr("plait.cluster.confinement.forwarding.for_member", lambda *_: through_manager.store)
     clients.caller.run, clients.caller.store_url = lambda work: asyncio.run(work(Intent(MemoryStore()))), ""
     handover = Handover("db", Machine("h1", "a"), "h2", (), False, (), True)
     await asyncio.to_thread(Executor(project, clients).take, steps.TakeData(handover))
