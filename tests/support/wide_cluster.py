@@ -117,7 +117,7 @@ def _manifest(hosts: dict[str, str]) -> dict[str, Any]:
             ]
             for other in (groups[-1], *groups[:-2], GROUP)
         ]
-        spares = {f"{name}-{end}": {"network": name} for end in ("in", "out")}
+        spares: dict[str, dict[str, object]] = {f"{name}-{end}": {"network": name} for end in ("in", "out")}
         spares[f"{name}-tap"] = {"network": name, "metadata": {"instance": name}}
         parts = {
             "networks": {
@@ -180,15 +180,22 @@ async def _run_containers(store: Store, hosts: dict[str, str], *, has_faults: bo
             served = DeviceHost(host=host, public_key=key, endpoint="192.0.2.1:1", handshakes={device.id: 0})
             records[DEVICE_REPORT.key(host)] = encode(served)
         if has_faults:
-            source, destination = (DropEnd(one.workload, one.network, one.ips[0]) for one in ports[:2])
-            drop = {"protocol": "tcp", "number": 9, "last": time.time()}
+            source, destination = (DropEnd(one.workload or "", one.network, one.ips[0]) for one in ports[:2])
             drops.setdefault(host, []).append(
-                Drop(project="default", source=source, destination=destination, **drop)
+                Drop(
+                    project="default",
+                    source=source,
+                    destination=destination,
+                    protocol="tcp",
+                    number=9,
+                    last=time.time(),
+                )
             )
             left = container(f"{name}old-s-1", host)
             await _write(store, {keys.container(host, left.id): encode(left)})
             await intent.applications.end(left.application)
     for port in bound:
+        assert port.host is not None
         status = PortStatus(port=port.id, host=port.host, state=PortState.UP, sequence=port.sequence)
         records[keys.status(port.host, port.id)] = encode(status)
         records[keys.reach(port.network, port.id, port.host)] = encode(endpoint_of(port, port.host, ()))

@@ -14,7 +14,7 @@ from operator import itemgetter
 
 from plait.store import keys
 from plait.store.api import ABSENT, Item, Revision, Snapshot, Store, StoreDenied, StoreError
-from plait.store.reads import read_item
+from plait.store.reads import COMPACTION_TURNS, read_item
 from plait.store.shared_reads import SharedReads
 
 PATIENCE_S = 1.0
@@ -94,7 +94,7 @@ class FollowedReads(SharedReads):
                     await self._progress.wait()
         if self._is_watching() and self._watched == revision - 1:
             with suppress(StoreDenied):  # No watch of Plait's keys gets this record.
-                turns = await read_item(self._store, keys.HISTORY)
+                turns = await read_item(self._store, COMPACTION_TURNS)
                 if turns is not None and turns.revision == revision:
                     self._watched = max(self._watched, revision)
         return self._is_watching() and self._watched >= revision

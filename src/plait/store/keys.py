@@ -9,8 +9,6 @@ import re
 from typing import Generic, TypeVarTuple
 
 ROOT = "plait/v1/"
-HISTORY = "plait/history"
-"""The turns at compacting etcd. It is outside of what Plait's programs read and watch as a whole."""
 
 _Values = TypeVarTuple("_Values")
 

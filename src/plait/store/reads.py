@@ -18,6 +18,9 @@ E = TypeVar("E", bound=Entity)
 T = TypeVar("T")
 Items = Mapping[str, Item]
 
+COMPACTION_TURNS = "plait/history"
+"""The record of the turns at compacting etcd. It is outside of what Plait's programs watch as a whole."""
+
 
 async def read_item(store: Reader, key: str) -> Item | None:
     return (await store.get([key])).items.get(key)

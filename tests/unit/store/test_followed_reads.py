@@ -12,6 +12,7 @@ from plait.store import keys
 from plait.store.api import Delete, Put, StoreUnavailable
 from plait.store.followed_reads import SWEEP_REFRESHES, FollowedReads
 from plait.store.memory import MemoryStore
+from plait.store.reads import COMPACTION_TURNS
 from plait.store.shared_reads import SharedReads
 
 A, B = keys.ROOT + "a/", keys.ROOT + "b/"
@@ -99,7 +100,7 @@ def test_a_refresh_has_the_records_of_the_store_whatever_happens_to_the_watch(se
     rush(run())
 
 
-@pytest.mark.parametrize(("key", "reads"), [(KEYS[0], 1), (keys.HISTORY, 1), ("of/another/program", 2)])
+@pytest.mark.parametrize(("key", "reads"), [(KEYS[0], 1), (COMPACTION_TURNS, 1), ("of/another/program", 2)])
 def test_only_a_write_that_may_be_a_missed_change_causes_a_new_read(key: str, reads: int) -> None:
     async def run() -> None:
         store = Lagging()

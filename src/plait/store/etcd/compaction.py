@@ -19,7 +19,6 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import structlog
 
-from plait.store import keys
 from plait.store.api import (
     ABSENT,
     Committed,
@@ -31,10 +30,11 @@ from plait.store.api import (
     StoreError,
     StoreUnavailable,
 )
+from plait.store.reads import COMPACTION_TURNS
 
 log = structlog.get_logger("plait.store")
 
-RECORD = keys.HISTORY
+RECORD = COMPACTION_TURNS
 
 STEPS = 30
 _LEFT_TO_OTHERS = 12 * STEPS
