@@ -87,11 +87,12 @@ the_remedies_work() {
     within 30 "the chosen gateway is open" fetches http://192.0.2.12:8081/large
 }
 
-has_replaced_its_relay() { on h1 <<<'plait status' | grep "relay for Docker hung"; }
+has_replaced_its_relay() { on h1 <<<'plait status | grep -q "relay for Docker hung"'; }
 
 a_frozen_relay_is_replaced() {
     on h2 <<<'systemctl kill --kill-who=main --signal=STOP plait-docker-relay'
     within 120 "the status has the hang" has_replaced_its_relay
+    on h1 <<<'plait status || true'
     on h2 <<<'docker run --rm --dns 169.254.169.253 --network red alpine wget -q -O /dev/null http://far.example/large'
 }
 
