@@ -426,7 +426,7 @@ class ConnectionCheck:
         if (shared := next((network for network in networks if network and network.is_shared), None)) is None:
             return reason
         quiet = (
-            "BGP does not announce it; a quiet machine beyond the border may still answer: "
+            "BGP has no usable route to it; a quiet machine beyond the border may still answer: "
             f"'plait bgp neighbors' and 'plait bgp routes' on host {sender.host!r} show what it receives"
         )
         return f"{reason}, and {exit_refusal(self._stored, sender, path, shared) or quiet}"

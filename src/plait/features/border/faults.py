@@ -19,8 +19,9 @@ from plait.features.border.view import (
     stretching_routers,
 )
 from plait.intent.lookup.additions import own_router
+from plait.model.compose.applications import project_option
 from plait.model.engines.containers import Egress, egress_of, takes_default_route
-from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port, Subnet
+from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.health.faults import Fault, FaultKind
 from plait.model.networks.host_address import resolver_of
 from plait.model.networks.ipv6_mtu import MIN_MTU_BYTES
@@ -71,7 +72,8 @@ PATH = FaultKind(
 TUNNELS_SILENT = FaultKind(
     "border-tunnels-silent",
     "the border's tunnels to VTEP {vtep} carry no packets, in one direction or both",
-    "open UDP port 4789 between {address} and {vtep} in all firewalls, and run 'plait status' there",
+    "see in 'plait status' there whether it refuses this host's routes; "
+    "if not, open UDP port 4789 between {address} and {vtep} in all firewalls",
     explained_by=("border-address-missing", "border-port", "border-path"),
     subject="{vtep}",
 )
@@ -285,10 +287,10 @@ def refused_routes(refusals: "Iterable[Refusal]", owners: Mapping[str, Network |
 def _vni_remedy(owner: Network | Router, vni: int) -> str:
     """No command changes a VNI."""
     first = "remove its containers, " if isinstance(owner, Network) else ""
-    project = "" if owner.project == DEFAULT_PROJECT else f" --project {owner.project}"
     return (
         f"give the other side VNI {owner.vni}; or {first}run 'plait {owner.kind} delete {owner.name} "
-        f"--force{project}', and create and share it again with '--vni {vni}'"
+        f"--force{project_option(owner.project)}', create it again with '--vni {vni}' and its subnets, "
+        "and share it"
     )
 
 

@@ -100,7 +100,7 @@ def _parse(number: int, line: bytes, kind: type[T], name: str) -> T:
 
 
 def _refusal(name: str, reason: str) -> StoreError:
-    return StoreError(f"{name} {reason}", "name a whole file that 'plait store dump' wrote")
+    return StoreError(f"{name} {reason}", "name a whole file that 'plait store dump' wrote, uncompressed")
 
 
 def _can_be_loaded(key: str, value: bytes) -> bool:

@@ -196,9 +196,7 @@ def test_the_remedy_for_another_vni_creates_the_network_again() -> None:
     refusal = Refusal("n", "192.0.2.50", "its VNI is 100, not 4097", other_vni=100)
     lan = Network(id="n", name="lan", project="default", vni=4097)
     (fault,) = faults.refused_routes([refusal], {"n": lan})
-    assert (
-        "'plait network delete lan --force', and create and share it again with '--vni 100'" in fault.remedy
-    )
+    assert "'plait network delete lan --force', create it again with '--vni 100'" in fault.remedy
 
 
 @pytest.mark.parametrize("order", [1, -1])
