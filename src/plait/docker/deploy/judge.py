@@ -1,7 +1,8 @@
 """The one rule by which a deployment has worked. Pure.
 
 Rule 1: a container works if it is healthy and has run for `STEADY_S`, or is a job that has ended well. A
-container that ends sooner than its service has run before is no job.
+container that ends sooner than its service has run before is no job. One that Docker has restarted needs
+`_AGAIN_S`, because a busy host stretches the runs of a crash loop.
 Rule 2: a container may crash or be unhealthy while others start. It fails only by a run that began after the
 patience had ended, because Docker waits up to a minute before a restart (moby, restartmanager.go).
 Rule 3: a container of a site must answer, and not with a 5xx. A 503 with `Retry-After` is maintenance.
@@ -18,7 +19,7 @@ from plait.frontends.engines.labels import OF_FEATURES, SERVICE
 from plait.model.engines.traefik import is_traefiks, option
 from plait.net.docker.containers import Container
 
-STEADY_S = 5
+STEADY_S, _AGAIN_S = 5, 10
 PATIENCE_S = 35
 """For a database's start, or for the next health check at Docker's default interval."""
 _FROM_A_PROXY = (0, 502, 503, 504)
@@ -92,7 +93,7 @@ def of_container(
         return Finding(container, Verdict.FAILS, end) if state.exit_code or is_server or is_early else None
     if state.health is not None and state.health.status == "unhealthy":
         return Finding(container, Verdict.FAILS if now > patient_until else Verdict.FALTERS, "is unhealthy")
-    if not state.is_healthy or now < state.started_at_s + STEADY_S:
+    if not state.is_healthy or now < state.started_at_s + (_AGAIN_S if container.restart_count else STEADY_S):
         return Finding(container, Verdict.STARTS, "is starting")
     return None
 
