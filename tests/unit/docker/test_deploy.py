@@ -77,6 +77,13 @@ def test_a_container_works_if_it_runs_steadily_or_is_a_job_that_ended_well(one, 
     assert (finding and finding.verdict) == verdict
 
 
+@pytest.mark.parametrize(("at", "verdict"), [(103, STARTS), (100, None)])
+def test_a_container_that_has_crashed_has_to_run_twice_as_long(at, verdict):
+    restarted = msgspec.structs.replace(container(at=at), restart_count=1)
+    finding = judge.of_container(restarted, 110, patient_until=105)
+    assert (finding and finding.verdict) == verdict
+
+
 @pytest.mark.parametrize(("served_s", "verdict"), [(0, None), (2, None), (86400, FAILS)])
 def test_a_worker_that_exits_with_0_is_no_job_if_it_ran_for_longer_before(served_s, verdict):
     ended = container("exited", FinishedAt=datetime.fromtimestamp(103, UTC).isoformat())
