@@ -19,6 +19,7 @@ from plait.docker.deploy.notes import Notes
 from plait.docker.deploy.rollback import roll_back
 from plait.docker.deploy.rollout import Rollout
 from plait.docker.deploy.watching import Failure, Watcher
+from plait.net.containers.listeners import SocketEnd
 from plait.net.docker.containers import Container
 
 WEB = {"labels": {"plait.http": "a.example:80"}, "depends_on": {"api": {}}, "image": "nginx"}
@@ -95,6 +96,21 @@ def test_a_new_container_behind_a_site_is_held_to_the_answer_of_the_old_one(begi
     watcher.note_backends(host.containers)
     assert any("not judged: api:80" in line for line in host.output) is (old in (0, 500))
     assert bool([*watcher.findings([container("api", 2)], asks=True)]) is fails
+
+
+@pytest.mark.parametrize(("name", "is_published"), [("api", True), ("web", True), ("api", False)])
+def test_services_without_labels_are_asked_where_they_listen_if_visitors_reach_them(
+    begin, monkeypatch, name, is_published
+):
+    ends = [("0.0.0.0", 8000), ("::", 8000), ("127.0.0.11", 4001), ("127.0.0.1", 9), ("::", 6379)]
+    monkeypatch.setattr(backends, "listeners_in", lambda *_: [SocketEnd(*end) for end in ends])
+    plain = {"labels": {}}
+    old, new = (container(name, number, settings=plain) for number in (1, 2))
+    web = WEB | plain | {"ports": [{"target": 80, "published": "80"}] * is_published}
+    watcher = begin(Host([old], {old.id: 200, new.id: 500}), web=web, api=plain).watcher
+    watcher.note_backends([old])
+    failing = [finding.site for finding in watcher.findings([new], asks=True)]
+    assert failing == [f"{name}:8000"] * is_published
 
 
 def test_no_request_goes_to_a_databases_port():

@@ -1,7 +1,9 @@
 """The services behind a project's sites, which may run on another host than those.
 
-Rule 1: a site uses the services that it depends on, and those that its variables or configuration name.
-Rule 2: a used service is asked at the TCP ports of its `plait.service`, but not at those of a database.
+Rule 1: a site uses the services that it depends on, and those that its variables or configuration name. A
+service with `ports` may be a site without a label, so it counts as one, and as used.
+Rule 2: a used service is asked at the TCP ports of its `plait.service`, or else at those where it listens,
+but not at those of a database.
 Rule 3: a service whose addresses an nginx on another host keeps is not rolled. A container that is replaced
 under its name gets its former address (`driver/endpoints.py`), unlike one that starts beside it.
 """
@@ -12,11 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from plait.docker.compose.facts import ClusterFacts, Project
-from plait.docker.deploy import judge, services
+from plait.docker.deploy import judge, services, sites
 from plait.frontends.engines import labels
 from plait.frontends.engines.labels import SERVICE, Site
 from plait.model.checks import Invalid
 from plait.model.security.policy import Protocol
+from plait.net.containers.listeners import listeners_in
 from plait.net.docker.containers import Container
 
 _OF_DATABASES = (1433, 3306, 5432, 5672, 6033, 6379, 6432, 9042, 9092, 11211, 26379, 27017)
@@ -27,10 +30,25 @@ _PASS = r"\b(?:proxy|\w+gi|grpc|memcached)_pass\s+"
 def ports_of(container: Container) -> Iterator[Site]:
     """Apply rule 2. Each is named as its clients reach it."""
     with suppress(Invalid):  # The move and the status report a wrong label.
-        settings = labels.read(container.labels)
+        if not (settings := labels.read(container.labels)).ports:
+            name = container.origin.service
+            yield from (Site(f"{name}:{n}", n) for n in _listening(container) if n not in _OF_DATABASES)
         for port in settings.ports:
             if port.protocol is Protocol.TCP and {port.number, port.target}.isdisjoint(_OF_DATABASES):
                 yield Site(f"{settings.service}:{port.number}", port.target)
+
+
+def _listening(container: Container) -> list[int]:
+    """A container in the host's namespace, or in another one's, has no address and so no ports."""
+    address, key = sites.address_of(container), container.network_settings.sandbox_key
+    ends = key and address != "127.0.0.1" and listeners_in(sites.daemon().path_of(key), address)
+    return sorted({end.port for end in ends or () if end.address in (address, "0.0.0.0", "::")})
+
+
+def used(project: Project) -> set[str]:
+    """Apply rule 1 to all sites."""
+    published = {name for name, service in project.config.services.items() if service.ports}
+    return published.union(*(used_by(project, front) for front in {*published, *fronts(project)}))
 
 
 def fronts(project: Project) -> list[str]:

@@ -88,7 +88,10 @@ def deploy(watcher: Watcher, plan: Plan, file: Path, *, verifies: bool) -> None:
     changed = mounted_files.changes(watcher.project, rollout.before, notes.runs, with_data=rollout.with_data)
     due = changes.plan(watcher.project, watcher.cluster, filter(rollout.counts.get, rollout.counts), changed)
     if verifies:
-        watcher.note_backends(c for name in due if name not in rollout.with_data for c in due[name].old)
+        asked = [old for change in due.values() for old in change.old]
+        if asked:  # An unchanged proxy shows what they break.
+            asked += (one for one in rollout.before if one.publishes and one not in asked)
+        watcher.note_backends(one for one in asked if one.origin.service not in rollout.with_data)
     notes.answered = {(name, site) for name, site in watcher.worked if site}
     notes.write(file)
     lasting, failure, pending = "mounted files", None, dict(due)

@@ -67,7 +67,7 @@ class Watcher:
 
     def note_backends(self, containers: Iterable[Container]) -> None:
         """Note the ports at which some containers answer, if a site uses them."""
-        used = set[str]().union(*(backends.used_by(self.project, f) for f in backends.fronts(self.project)))
+        used = backends.used(self.project)
         for container in containers:
             if (name := container.origin.service) in used and not any(sites.sites_of(container)):
                 for answer in sites.answers(container, backends.ports_of(container)):
