@@ -377,3 +377,17 @@ async def test_a_container_gets_no_spare_address_that_bgp_has_announced_since(in
     await asyncio.sleep(5)
     h1.link.lose()
     assert (await h1.start("a", {})).ips == ("10.0.0.3",)
+
+
+@in_cluster()
+async def test_a_container_gets_its_name_when_the_service_that_had_it_ends(intent, h1, h2):
+    await h2.start("former", {"plait.service": "shop:80"})
+    await asyncio.sleep(2)
+    port = await h1.start("shop", {})
+    await asyncio.sleep(10)
+    assert (await intent.ports.get(port.id)).aliases == ()
+    h2.containers.clear()
+    h2.sweep()
+    await intent.services.delete("shop")
+    await asyncio.sleep(2)
+    assert (await intent.ports.get(port.id)).aliases == ("shop",)

@@ -28,6 +28,7 @@ from plait.frontends.engines.containers import (
     ContainerPlan,
     NetworkFacts,
     PortPlan,
+    free_names,
     is_filtered_as_asked,
     limits,
     plan,
@@ -542,6 +543,8 @@ class ContainerReconciler(Part):
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
                     ports.update(self._task_ports(records.find(Service, key)))
+                case ["net", network, "service", _]:
+                    ports.update(self._with_freed_names(network))
                 case ["group" | "net", _, "info"]:
                     may_restrict = True
         if may_restrict:
@@ -568,6 +571,17 @@ class ContainerReconciler(Part):
                         self.queue.add(id, self._apply)
                     if any(backend.settings.of_features for backend in tracked.plan.backends):
                         self.queue.add(id, self._share)
+
+    def _with_freed_names(self, network: str) -> Iterator[str]:
+        """Yield the ports (ids) that lack a name of their container, although no service has it any more."""
+        facts = cache(self.facts)
+        for tracked in self._tracked.values():
+            asked = [member.settings for member in tracked.container.members]
+            for port in (port for port in tracked.plan.ports if port.endpoint.network == network):
+                at = port.endpoint
+                lacked = set(at.names or ()).difference(port.aliases or (), port.lost_aliases)
+                if lacked and free_names(lacked, facts(at.project, network), *asked):
+                    yield at.port
 
     def _with_other_restrictions(self) -> Iterator[str]:
         """Yield the ports (ids) whose restrictions differ from those that they have got."""
