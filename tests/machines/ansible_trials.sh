@@ -56,7 +56,8 @@ find /etc/apt /etc/docker /etc/plait/plait.toml /srv /home /var/lib/dpkg/status 
     -type f ! -name worker.log -printf '%p %T@ %m\n' 2>/dev/null | sort
 ls -A /home/admin/.ansible/tmp 2>/dev/null || true
 systemctl show --value -p MainPID plait-agent docker
-[ ! -e /usr/bin/docker ] || docker ps -aq | xargs -r docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort
+[ ! -e /usr/bin/docker ] || docker ps -aq | xargs -r docker inspect -f \
+    '{{.Name}} {{.Id}} {{if .RestartCount}}has crashed{{else}}{{.State.StartedAt}}{{end}}' | sort
 END
     done
 }
