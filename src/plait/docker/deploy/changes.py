@@ -1,4 +1,4 @@
-"""What a deployment does to each service that has containers. Pure.
+"""The change that a deployment makes to each service with containers. Pure.
 
 Rule 1: a service changes for its settings or image, for a mounted file, or by `restart` in its `depends_on`.
 Rule 2: each of these is a rolling update, unless the service has an obstacle.

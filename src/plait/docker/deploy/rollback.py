@@ -45,7 +45,7 @@ def roll_back(
     for name in rollout.counts:
         runs = "runs" if any(c.has_process for c in watcher.inspect([name])) else "does not run"
         watcher.say(f"service {name} {states.get(name, 'is not replaced')}, and {runs}")
-    hosts = sorted(set[str]().union(*watcher.cluster.runs_on.values()) - {watcher.cluster.host})
+    hosts = sorted(watcher.cluster.other_hosts(()))
     if hosts and not is_to_blame and any(finding.site for finding in findings):
         watcher.say(
             f"the site was failing before, so the cause may be on {' or '.join(hosts)}: see 'plait logs "

@@ -1,4 +1,4 @@
-"""What a service's settings allow a deployment, and which services it rolls back. Pure."""
+"""The limits that a service's settings put on its deployment and its rollback. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 from graphlib import CycleError, TopologicalSorter
