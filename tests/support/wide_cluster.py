@@ -51,7 +51,6 @@ from plait.store import keys
 from plait.store.api import Put, Store
 from plait.store.kinds import records_of
 from plait.store.memory import MemoryStore
-from plait.store.open import open_store
 from plait.store.reads import portions
 
 PORTS, GROUPS, MAX_HOSTS = 10, 5, 50
@@ -60,14 +59,6 @@ PORTS, GROUPS, MAX_HOSTS = 10, 5, 50
 class LastingStore(MemoryStore):
     async def close(self) -> None:
         """The data outlasts each command."""
-
-
-_IN_USE: dict[str, Store] = {}
-
-
-def _open_store(url: str) -> Store:
-    """A module that a command imports during the patch keeps this function afterwards."""
-    return _IN_USE["store"] if _IN_USE else open_store(url)
 
 
 @contextmanager
@@ -81,8 +72,8 @@ def commands_on(store: Store, folder: Path) -> Iterator[None]:
     }
     with (
         patch.dict(os.environ, variables, clear=True),
-        patch.dict(_IN_USE, store=store),
-        patch("plait.store.open.open_store", _open_store),
+        # Modules keep `open_store` from the time of their import, so the patch is below it.
+        patch("plait.store.open._open_by_name", return_value=store),
     ):
         yield
 
