@@ -113,6 +113,11 @@
             checked: "{{ plait_checked }}"
             step: deploy
           register: plait_deployed
+
+        - name: Show how the services were replaced
+          ansible.builtin.debug:
+            msg: "{{ plait_deployed.replaced }}"
+          when: plait_deployed.replaced | default([]) | length > 0
       always:
         # nginx resolves its upstreams only when it reads its configuration. A rollback gives new addresses, too.
         - name: Reload nginx on the other hosts # noqa: risky-shell-pipe no-handler
@@ -134,7 +139,7 @@
   gather_facts: false
   vars_files: [../roles/plait/vars/main.yml]
   tasks:
-    - name: Finish a first deployment, and judge the host
+    - name: Finish a deployment that has waited for later hosts, and judge the host
       plait.cluster.project:
         project: *project
         plan: "{{ plait_plan }}"

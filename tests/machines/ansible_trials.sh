@@ -21,6 +21,7 @@ all_trials() {
     an_ended_application_is_deployed_again
     a_changed_proxy_takes_effect
     nginx_follows_an_app_on_another_host
+    a_later_host_brings_the_fix_for_a_site
     end_pinboard
     a_ci_user_deploys_through_sudo
     move_trials
@@ -381,6 +382,14 @@ nginx_follows_an_app_on_another_host() {
     sed -i s/pins.plait.internal:8000/app:8000/ "$pinboard/nginx.conf"
     play deploy 0 '-e @pins.yml'
     echo '# A new release.' >>"$pinboard/app/pins.py"
+    play deploy 0 '-e @pins.yml'
+    has_said 'stop and start app, which must keep its address'
+    pin
+}
+
+a_later_host_brings_the_fix_for_a_site() {
+    on h2 <<<'docker stop pinboard-app-1'
+    echo '# The fix.' >>"$pinboard/app/pins.py"
     play deploy 0 '-e @pins.yml'
     pin
 }

@@ -5,10 +5,12 @@ Rule 2: in the step `deploy`, the hosts take turns, and a failure keeps the rele
 Rule 3: a first deployment replaces nothing, and its failure may be due to a later host. So it is judged, and
 repeated if necessary, only in the step `finish`, which follows the last host's turn.
 Rule 4: all other hosts end with the step `judge`, because a later host's release may have broken their sites.
+Rule 5: a later host may fix a site that was down before, so that failure waits for `finish`, too.
 """
 
 import hashlib
 import json
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -77,6 +79,16 @@ class Turn(NamedTuple):
 def is_serving(name: str, present: Iterable[Container], record: Mapping[str, Any]) -> bool:
     """Whether a project runs here, and not only since a first deployment that has never passed."""
     return not record.get("is_first") and any(one["State"]["Running"] for one in _of_project(name, present))
+
+
+def awaits_fix(step: str, output: str) -> bool:
+    """Apply rule 5 to the output of a failure. A script may hide the command's exit status."""
+    return step == "deploy" and re.search(r"(?m)^the site was failing before, ", output) is not None
+
+
+def replacements(output: str) -> list[str]:
+    """Return the lines that say how the command has replaced each service, and why."""
+    return re.findall(r"(?m)^(?:rolling update of|stop and start|restart|Compose has stopped) .*", output)
 
 
 def updated_in_place(

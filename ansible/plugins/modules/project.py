@@ -242,9 +242,9 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         return result
     try:
         output = execute(module, folder, turn.commands)
-    except ProgramError:
-        if turn.is_waiting:
-            return result | {"is_waiting": True}
+    except ProgramError as error:
+        if turn.is_waiting or turns.awaits_fix(params["step"], output := error.args[1]):
+            return result | {"is_waiting": True, "output": "" if turn.is_waiting else output}
         raise
     save(folder, record | {"deployed": release.fingerprint(containers(module)), "is_first": turn.is_waiting})
     return result | {"is_waiting": turn.is_waiting, "output": output}
@@ -282,9 +282,10 @@ def main() -> None:
             module.fail_json(
                 msg="\n".join((headline, *lines)), changed=module.params["step"] in ("deploy", "finish")
             )
-    for note in re.findall(r"(?m)^warning: (.*)", result.pop("output", "")):
+    output = result.pop("output", "")
+    for note in re.findall(r"(?m)^warning: (.*)", output):
         module.warn(secrets.masked(note))
-    module.exit_json(**result)
+    module.exit_json(**result, replaced=[secrets.masked(line) for line in turns.replacements(output)])
 
 
 if __name__ == "__main__":

@@ -8,12 +8,14 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from tests.unit.ansible.collection import turns
 from tests.unit.docker.compose.world import BLANK, NETWORK, Instance, mounting
 from tests.unit.docker.test_deploy import ROLLS, project
 
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import ClusterFacts
 from plait.docker.deploy import backends, changes, deploying, services, sites
+from plait.docker.deploy.changes import Change, Way
 from plait.docker.deploy.judge import Answer, Finding, Verdict
 from plait.docker.deploy.notes import Notes
 from plait.docker.deploy.rollback import roll_back
@@ -225,6 +227,20 @@ def test_a_failed_site_brings_the_last_lines_of_the_replaced_containers(begin):
     host.containers = [web, container("api", 2)]
     roll_back(rollout, {}, [Finding(web, Verdict.FAILS, "answers 500", "a.example")])
     assert [line for line in host.output if "log of" in line] == ["  log of shop-api-2"]
+
+
+@pytest.mark.parametrize(("before", "waits"), [(502, True), (200, False)])
+def test_the_playbook_goes_on_to_later_hosts_only_if_the_site_was_down_before(begin, before, waits):
+    host = Host([web := container("web", settings=WEB)], {"shop-web-1": before})
+    rollout = begin(host, runs_on={"api": ["h2"]})
+    roll_back(rollout, {}, [Finding(web, Verdict.FAILS, "answers 502", "a.example")])
+    output = "\n".join(host.output)
+    assert (turns.awaits_fix("deploy", output), turns.awaits_fix("finish", output)) == (waits, False)
+
+
+def test_the_playbook_shows_each_way_of_a_change():
+    lines = [str(Change("api", way, (), obstacle="has data")) for way in Way]
+    assert turns.replacements("\n".join(("build api", "  restart of a build", *lines))) == lines
 
 
 def test_a_site_that_worked_before_an_interruption_still_counts(begin):

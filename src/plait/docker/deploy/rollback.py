@@ -49,7 +49,7 @@ def roll_back(
     if hosts and not is_to_blame and any(finding.site for finding in findings):
         watcher.say(
             f"the site was failing before, so the cause may be on {' or '.join(hosts)}: see 'plait logs "
-            f"{watcher.project.config.name}', and deploy the fix there first (Ansible: --limit)"
+            f"{watcher.project.config.name}', and deploy the fix there first"
         )
 
 
