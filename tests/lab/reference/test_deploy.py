@@ -304,18 +304,22 @@ def test_a_release_that_breaks_a_site_is_rolled_back_after_an_interruption(folde
 
 @slow
 def test_an_interrupted_deployment_is_finished_by_one_of_two_that_start_at_once(h1):
-    write(h1, BASE | {"api": api("v2")})
+    gated = api("v2", f"until [ -e /go ]; do busybox usleep 100000; done; {SERVE}")
+    gated["healthcheck"] = CHECK | {"start_period": "10m"}
+    before = runs(h1).keys()
+    write(h1, BASE | {"api": gated})
     for end in (signal.SIGINT, signal.SIGKILL):
         with h1.start("plait", "docker", "deploy") as process:
             assert any(line.startswith("wait for") for line in process.stdout)
             process.send_signal(end)
-    assert len(runs(h1)) == len(BASE) + 1
+    (new,) = runs(h1).keys() - before
+    h1.engine.docker("exec", new, "busybox", "touch", "/go")
     with ThreadPoolExecutor() as pool:
         outputs = "".join(pool.map(lambda _: h1.deploy(), range(2)))
     assert (outputs.count("rolling update"), outputs.count("wait for another deployment")) == (1, 1)
     assert (len(runs(h1)), visits(h1)) == (len(BASE), {"v1", "v2"})
 
-    write(h1, BASE | {"api": api("v2"), "worker": BASE["worker"] | server("exit 1")})
+    write(h1, BASE | {"api": gated, "worker": BASE["worker"] | server("exit 1")})
     with h1.start("plait", "docker", "deploy") as process:
         assert any(line.startswith("wait for") for line in process.stdout)
         process.kill()
