@@ -6,6 +6,8 @@ from inspect import cleandoc
 
 import click
 
+from plait.agent.options.config import Config
+from plait.agent.options.option import declared
 from plait.cli.main import cli
 from plait.operations.operation import examples_of
 
@@ -13,6 +15,9 @@ SHARED = ("store_option", "project_option", "output_option", "quiet", "socket_op
 
 _BEFORE_LIST = "\n## Commands\n"
 """The end of the page's hand-written part."""
+_AGENT_OPTIONS = (
+    "Each [option of the configuration](configuration.md) is a flag, too: `lease_ttl_s` is `--lease-ttl-s`."
+)
 
 
 def document(page: str) -> str:
@@ -50,7 +55,12 @@ def _entry(path: str, command: click.Command) -> str:
     blocks += (_code(text[2:]) if text.startswith("\b") else _prose(text) for text in paragraphs)
     if not isinstance(command, click.Group):
         blocks.insert(2, _code(" ".join(["plait", path, *command.collect_usage_pieces(context)])))
-    blocks.append("\n".join(f"- `{name}`: {_prose(text)}" for name, text in flags(command, context)))
+    listed = list(flags(command, context))
+    if path == "agent":
+        configured = {option.flag for option in declared(Config)}
+        listed = [(name, text) for name, text in listed if name.split()[0] not in configured]
+        blocks.append(_AGENT_OPTIONS)
+    blocks.append("\n".join(f"- `{name}`: {_prose(text)}" for name, text in listed))
     if examples := examples_of(command):
         blocks.append(_code("\n".join(examples), "sh"))
     return "".join(f"\n{block}\n" for block in blocks if block)

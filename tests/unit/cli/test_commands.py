@@ -335,6 +335,17 @@ def test_a_search_for_an_option_finds_its_commands_on_the_page() -> None:
     assert found == ["subnet create", "subnet set"]
 
 
+def test_the_page_links_to_the_agent_s_configuration_and_lists_only_its_other_flags() -> None:
+    (section,) = (
+        each for each in document("\n## Commands\n").split("### plait ") if each.startswith("agent\n")
+    )
+    assert "](configuration.md)" in section
+    assert [line.split("`")[1] for line in section.splitlines() if line.startswith("- ")] == [
+        "--check",
+        "--config FILE",
+    ]
+
+
 def test_every_option_is_explained() -> None:
     assert ": \n" not in document("\n## Commands\n")
 
