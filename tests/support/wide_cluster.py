@@ -196,10 +196,7 @@ async def _run_containers(store: Store, hosts: dict[str, str], *, has_faults: bo
             await _write(store, {keys.container(host, left.id): encode(left)})
             await intent.applications.end(left.application)
     for port in bound:
-        assert port.host is not None
-        status = PortStatus(port=port.id, host=port.host, state=PortState.UP, sequence=port.sequence)
-        records[keys.status(port.host, port.id)] = encode(status)
-        records[keys.reach(port.network, port.id, port.host)] = encode(endpoint_of(port, port.host, ()))
+        records |= _as_up(port)
     outside = await intent.networks.get("out")
     for number, host in enumerate(sorted(set(hosts.values()))):
         services = tuple(
@@ -215,6 +212,19 @@ async def _run_containers(store: Store, hosts: dict[str, str], *, has_faults: bo
     report = ProxyReport(host="h0", faults=dict.fromkeys(sites, ""))
     records[PROXY_REPORT.key("h0")] = encode(replace(report, failing=tuple(sites)) if has_faults else report)
     await _write(store, records)
+
+
+def _as_up(port: Port) -> dict[str, bytes]:
+    assert port.host is not None
+    status = PortStatus(port=port.id, host=port.host, state=PortState.UP, sequence=port.sequence)
+    return {
+        keys.status(port.host, port.id): encode(status),
+        keys.reach(port.network, port.id, port.host): encode(endpoint_of(port, port.host, ())),
+    }
+
+
+async def bring_up(store: Store, port: str) -> None:
+    await _write(store, _as_up(await Intent(store).ports.get(port)))
 
 
 async def _small_project(intent: Intent, host: str) -> dict[str, bytes]:

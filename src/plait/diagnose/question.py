@@ -30,7 +30,7 @@ from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
 from plait.store.relations import ports_of_backends
-from plait.store.view_loader import NetworkSource, SnatAddressesSource, flow_sources
+from plait.store.view_loader import NetworkSource, RouterSource, SnatAddressesSource, flow_sources
 
 E = TypeVar("E", bound=Entity)
 
@@ -54,11 +54,12 @@ NOTHING = AgentKnowledge()
 class QuestionRecords:
     """Reads records step by step, as the question requires.
 
-    `assumed_up`: the ids of ports that are judged as if they were up.
+    `assumed_up`: the ids of ports that are judged as if they were up. `is_local`: both ends are in one
+    network, and no remedy is wanted. That spares the routers' networks, which grow with the cluster.
     """
 
-    def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING) -> None:
-        self.store = store
+    def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING, *, is_local: bool = False) -> None:
+        self.store, self._is_local = store, is_local
         self._foreign_endpoints = knowledge.foreign_endpoints
         self.reading = ViewReader(store)
         self.stored = self.reading.stored
@@ -114,9 +115,10 @@ class QuestionRecords:
         self._ports |= {port.id: port for port in new}
         for port in new:
             await self.reading.endpoint(port)
-        await self._read_group_names(new)
+        await self._read_group_names(() if self._is_local else new)
         known = self._ports_passed()
-        await self.reading.surroundings(new, flow_sources())
+        kinds = [kind for kind in flow_sources() if not (self._is_local and kind is RouterSource)]
+        await self.reading.surroundings(new, kinds)
         if members := sorted(self._ports_passed() - known):
             await self.read_ports(await self.read(Port, members))
 

@@ -180,6 +180,15 @@ async def why(
     return replace(shown, notes=(*shown.notes, *ends.notes([verdict.reason for verdict in answers])))
 
 
+async def why_of_service(
+    store: Store, sender: Port, service: Service, question: Question, *, is_local: bool
+) -> WhyVerdict:
+    """Ask about two known ends. `is_local`: see `QuestionRecords`. Raises Invalid, NoAddress, StoreError."""
+    records = QuestionRecords(store, is_local=is_local)
+    await records.read_ports([sender])
+    return await _judge_pair(records, Pair(sender, Target(service=service)), service.id, question)
+
+
 def _as_address(text: str) -> str | None:
     try:
         return str(spelling.address(text))

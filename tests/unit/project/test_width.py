@@ -10,13 +10,14 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 import click
 import pytest
 from docgen.commands import commands
 from tests.support.stores import FaultyStore
-from tests.support.wide_cluster import command, commands_on, wide_cluster
+from tests.support.wide_cluster import bring_up, command, commands_on, wide_cluster
 
 from plait.api.access import tokens
 from plait.api.access.audit import AuditLog
@@ -27,7 +28,9 @@ from plait.api.resources import RESOURCES, ROOT
 from plait.cli.main import cli
 from plait.cli.remote.terminal import RemoteTerminal
 from plait.cli.session import Session
+from plait.features.https.states import overviews
 from plait.store.api import Store
+from plait.store.view_loader import RecordDecoder
 
 pytestmark = pytest.mark.ci
 
@@ -203,6 +206,34 @@ def costs_at(applications: int, folder: Path) -> dict[str, Cost]:
             assert code in (0, 3) or path in NEED_AN_AGENT, (path, arguments, printed)
             costs[f"{path}: {arguments}"] = store.take()
         return costs | asyncio.run(costs_by_rest(store, folder))
+
+
+def test_the_status_decodes_as_much_for_each_site_in_a_larger_cluster(tmp_path: Path) -> None:
+    per_site = []
+    for size in (SMALL, LARGE):
+        (folder := tmp_path / str(size)).mkdir()
+        store = wide_cluster(size, folder, has_faults=False)
+        with patch.object(RecordDecoder, "change", autospec=True, side_effect=RecordDecoder.change) as decode:
+            sites = asyncio.run(overviews(store))
+        assert [site.problems for site in sites] == [()] * size
+        per_site.append(decode.call_count / size)
+    assert 0 < per_site[1] < per_site[0] + 1
+
+
+@pytest.mark.parametrize("network", ["a0", "behind"])
+@pytest.mark.parametrize(("group", "codes"), [("a0", []), ("a0-1", ["site-denied"])])
+def test_a_site_is_denied_only_by_its_backends_rules(tmp_path: Path, network, group, codes) -> None:
+    store = wide_cluster(1, tmp_path, has_faults=False)
+    with commands_on(store, tmp_path):
+        for line in (
+            "network create behind --subnet 10.9.0.0/24",
+            "router interface add a0 --network behind",
+            f"port create more --network {network} --group {group} --host h0",
+            "backend add a0 more",
+        ):
+            assert (result := command(line))[0] == 0, result
+    asyncio.run(bring_up(store, "more"))
+    assert [fault.kind.code for site in asyncio.run(overviews(store)) for fault in site.problems] == codes
 
 
 def test_no_reading_command_or_route_sends_a_request_for_each_object(

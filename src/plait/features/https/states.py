@@ -87,7 +87,8 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             number = port_of(service, route.port)
         except Invalid as error:
             return faults.NO_PORT.quoting(error)
-        if service.id in filtered and (denial := await _denial(store, service, number)):
+        networks = filtered.get(service.id)
+        if networks and (denial := await _denial(store, service, number, networks)):
             return denial
         return await _failing(store, service, containers) if route.name in failing else None
 
@@ -185,32 +186,36 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     return [ObjectOverview("proxy", host, PROXY_PROJECT, "failing", (by_host[host],)) for host in by_host]
 
 
-async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
-    """Return those of some services (ids) that have a backend in a security group, or one by address."""
+async def _filtered(store: Store, services: Sequence[str]) -> dict[str, set[str | None]]:
+    """Return the backends' networks of the services with a backend in a security group, or one by address."""
     snapshots = await store.snapshots([keys.backend.prefix(id) for id in services])
     backends = [each for found in snapshots for each in readable(Backend, found.items)]
     ports = readable(Port, await read_all(store, set(ports_of_backends(backends))))
     in_groups = {each.id for each in ports if each.groups}
-    return {each.service for each in backends if each.port is None or each.port in in_groups}
+    filtered = {each.service for each in backends if each.port is None or each.port in in_groups}
+    networks = {service: set[str | None]() for service in filtered}
+    for each in (each for each in backends if each.service in filtered):
+        networks[each.service].add(each.network if each.port else None)
+    return networks
 
 
-async def _denial(store: Store, service: Service, number: int) -> Fault | None:
+async def _denial(store: Store, service: Service, number: int, networks: set[str | None]) -> Fault | None:
     """Return why a proxy's requests don't reach a backend that is up; None if they do."""
-    from plait.diagnose.why import Question, why  # It is large, and few calls of `plait status` need it.
+    from plait.diagnose.why import Question, why_of_service  # It is large, and few calls need it.
 
     claim = await read_item(store, names.name_key(Group, service.project, GROUP))
     members = {} if claim is None else (await store.snapshot(keys.member.prefix(claim.value.decode()))).items
-    for key, name in members.items():
-        if names.network_of_port(port := key.rpartition("/")[2]) != service.network:
-            continue
-        question = Question(protocol=Protocol.TCP, number=number)
+    ids = (key.rpartition("/")[2] for key in members)
+    own = [keys.port(service.network, id) for id in ids if id.startswith(service.network)]
+    question, is_local = Question(protocol=Protocol.TCP, number=number), networks == {service.network}
+    for port in readable(Port, await read_all(store, own)):
         try:
-            verdict = await why(store, service.project, port, service.id, question)
+            verdict = await why_of_service(store, port, service, question, is_local=is_local)
         except IntentError:
             continue  # An end was deleted meanwhile.
         for choice in verdict.served.choices if verdict.served and not verdict.down else ():
             if choice.reason:
                 project = project_option(service.project)
-                arguments = f"{name.value.decode()} {service.name} --port {number}{project}"
+                arguments = f"{port.name} {service.name} --port {number}{project}"
                 return faults.DENIED(backend=choice.state.name, reason=choice.reason, question=arguments)
     return None
