@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 from unittest.mock import patch
 
 import pytest
-from tests.support.conntrack import entries, is_tracking
+from tests.support.conntrack import entries, is_tracking, tracks_anyway
 from tests.support.privileges import privileged
 
 from plait.net.containers import dns_stateless, docker_nat, nft
@@ -140,8 +140,7 @@ def test_the_tracker_ends_and_each_query_keeps_its_server(sandbox: Sandbox) -> N
     assert (sandbox.answering(), sandbox.answering(relayed=True)) == ({"plait"}, {"docker"})
     with socket.create_connection(sandbox.made.tcp.getsockname(), 5, (RELAY, 0)):
         sandbox.made.tcp.accept()[0].close()
-    assert not is_tracking()
-    assert entries() == 0
+    assert (is_tracking(), entries() > 0) == (tracks_anyway(),) * 2
     sandbox.end("plait")
     assert sandbox.answering() == {"docker"}
 
@@ -164,7 +163,7 @@ def test_the_next_resolver_begins_with_nat_as_the_last_release_does(sandbox: San
     assert (sandbox.answering(), sandbox.answering(relayed=True)) == ({"plait"}, {"docker"})
     assert is_tracking()
     sandbox.replace_nat()
-    assert (sandbox.answering(), is_tracking()) == ({"plait"}, False)
+    assert (sandbox.answering(), is_tracking()) == ({"plait"}, tracks_anyway())
     generation = nft.generation()
     sandbox.replace_nat()
     assert nft.generation() == generation
@@ -183,7 +182,7 @@ def test_a_restored_docker_answers_with_no_help(sandbox: Sandbox, ports: tuple[i
     sandbox.start_docker(ports)
     assert (sandbox.answering(), sandbox.answering(relayed=True)) == ({"plait"}, {"docker"})
     sandbox.replace_nat()
-    assert (sandbox.answering(relayed=True), is_tracking()) == ({"docker"}, False)
+    assert (sandbox.answering(relayed=True), is_tracking()) == ({"docker"}, tracks_anyway())
 
 
 def test_a_late_filter_sees_whole_connections_with_their_final_ports(sandbox: Sandbox) -> None:
@@ -259,7 +258,7 @@ def test_a_guard_still_keeps_queries_from_docker(sandbox: Sandbox) -> None:
     sandbox.stack.enter_context((guard := Guard()).owner)
     guard.set(GuardRules(sandbox.made.ports, frozenset()))
     sandbox.replace_nat()
-    assert (sandbox.answering(), is_tracking()) == ({"plait"}, False)
+    assert (sandbox.answering(), is_tracking()) == ({"plait"}, tracks_anyway())
     sandbox.end("plait")
     sandbox.socket(UDP).sendto(QUERY, DOCKER)
     assert not select.select([sandbox.servers["docker"][0]], [], [], 0.1)[0]

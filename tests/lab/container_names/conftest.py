@@ -9,7 +9,7 @@ import dns.rcode
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines
-from tests.support.conntrack import is_tracking
+from tests.support.conntrack import is_tracking, tracks_anyway
 from tests.support.internet import PATIENCE_S, Internet, upstream_of
 
 from plait.lab.engine import Engine, start_engines
@@ -81,11 +81,15 @@ class Stub:
         names = set(self.nft("list tables").split()) - {"plait-dns-docker"}
         return {name for name in names if name.startswith("plait")}
 
+    def has_nat(self) -> bool:
+        """Whether the resolver's redirect is NAT."""
+        return "table ip plait-dns\n" in self.nft("list tables") + "\n"
+
     def is_tracking(self) -> bool:
         return namespaces.inside(self.namespace, is_tracking)
 
     def waits_for_no_tracker(self) -> None:
-        wait_until(lambda: not self.is_tracking(), "the tracker is off")
+        wait_until(lambda: not self.has_nat() and self.is_tracking() == tracks_anyway(), "the tracker is off")
 
 
 def exchange(opened: socket.socket, name: str, type: str = "A") -> set[str]:

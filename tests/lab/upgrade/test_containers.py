@@ -142,9 +142,7 @@ def test_containers_keep_their_dns_through_an_upgrade_and_back(lab, tmp_path):
         with looking_up(stub, "near.web", near), looking_up(stub, "beside", beside):
             lab.host("h1").kill_agent(signal.SIGTERM)
             start_agent(lab, "h1", version)
-            wait_until(
-                lambda new=version == THIS: stub.is_tracking() != new, "this version's rules are in force"
-            )
+            wait_until(lambda new=version == THIS: stub.has_nat() != new, "this version's rules are in force")
             stub.waits_for("far", far)
 
 
