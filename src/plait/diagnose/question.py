@@ -54,8 +54,8 @@ NOTHING = AgentKnowledge()
 class QuestionRecords:
     """Reads records step by step, as the question requires.
 
-    `assumed_up`: the ids of ports that are judged as if they were up. `is_local`: both ends are in one
-    network, and no remedy is wanted. That spares the routers' networks, which grow with the cluster.
+    `assumed_up`: the ids of ports that are judged as if they were up. `is_local`: read no routers and
+    nothing for a remedy, because their external networks and the groups' names grow with the cluster.
     """
 
     def __init__(self, store: Store, knowledge: AgentKnowledge = NOTHING, *, is_local: bool = False) -> None:

@@ -180,13 +180,15 @@ async def why(
     return replace(shown, notes=(*shown.notes, *ends.notes([verdict.reason for verdict in answers])))
 
 
-async def why_of_service(
-    store: Store, sender: Port, service: Service, question: Question, *, is_local: bool
-) -> WhyVerdict:
-    """Ask about two known ends. `is_local`: see `QuestionRecords`. Raises Invalid, NoAddress, StoreError."""
-    records = QuestionRecords(store, is_local=is_local)
-    await records.read_ports([sender])
-    return await _judge_pair(records, Pair(sender, Target(service=service)), service.id, question)
+async def why_of_service(store: Store, sender: Port, service: Service, question: Question) -> WhyVerdict:
+    """Ask about two known ends, with routers only if a backend fails without them. Raises as `why`."""
+    for is_local in (True, False):
+        records = QuestionRecords(store, is_local=is_local)
+        await records.read_ports([sender])
+        verdict = await _judge_pair(records, Pair(sender, Target(service=service)), service.id, question)
+        if verdict.served and not (verdict.reason or any(one.reason for one in verdict.served.choices)):
+            break
+    return verdict
 
 
 def _as_address(text: str) -> str | None:

@@ -236,6 +236,23 @@ def test_a_site_is_denied_only_by_its_backends_rules(tmp_path: Path, network, gr
     assert [fault.kind.code for site in asyncio.run(overviews(store)) for fault in site.problems] == codes
 
 
+def test_a_site_is_denied_behind_the_router_between_two_subnets(tmp_path: Path) -> None:
+    store = wide_cluster(1, tmp_path, has_faults=False)
+    with commands_on(store, tmp_path):
+        for line in (
+            "subnet create 10.9.0.0/24 --name second --network a0",
+            "router interface add a0 second",
+            "port delete a0-proxy",
+            "port create proxy --network a0 --address 10.9.0.9 --group plait-proxy --host h0",
+            "port create more --network a0 --address 10.0.0.99 --group a0-1 --host h0",
+            "backend add a0 more",
+        ):
+            assert (result := command(line))[0] == 0, result
+    for port in ("proxy", "more"):
+        asyncio.run(bring_up(store, port))
+    assert [site.problems[0].kind.code for site in asyncio.run(overviews(store))] == ["site-denied"]
+
+
 def test_no_reading_command_or_route_sends_a_request_for_each_object(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

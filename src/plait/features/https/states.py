@@ -87,8 +87,7 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             number = port_of(service, route.port)
         except Invalid as error:
             return faults.NO_PORT.quoting(error)
-        networks = filtered.get(service.id)
-        if networks and (denial := await _denial(store, service, number, networks)):
+        if service.id in filtered and (denial := await _denial(store, service, number)):
             return denial
         return await _failing(store, service, containers) if route.name in failing else None
 
@@ -186,20 +185,16 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     return [ObjectOverview("proxy", host, PROXY_PROJECT, "failing", (by_host[host],)) for host in by_host]
 
 
-async def _filtered(store: Store, services: Sequence[str]) -> dict[str, set[str | None]]:
-    """Return the backends' networks of the services with a backend in a security group, or one by address."""
+async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
+    """Return those of some services (ids) that have a backend in a security group, or one by address."""
     snapshots = await store.snapshots([keys.backend.prefix(id) for id in services])
     backends = [each for found in snapshots for each in readable(Backend, found.items)]
     ports = readable(Port, await read_all(store, set(ports_of_backends(backends))))
     in_groups = {each.id for each in ports if each.groups}
-    filtered = {each.service for each in backends if each.port is None or each.port in in_groups}
-    networks = {service: set[str | None]() for service in filtered}
-    for each in (each for each in backends if each.service in filtered):
-        networks[each.service].add(each.network if each.port else None)
-    return networks
+    return {each.service for each in backends if each.port is None or each.port in in_groups}
 
 
-async def _denial(store: Store, service: Service, number: int, networks: set[str | None]) -> Fault | None:
+async def _denial(store: Store, service: Service, number: int) -> Fault | None:
     """Return why a proxy's requests don't reach a backend that is up; None if they do."""
     from plait.diagnose.why import Question, why_of_service  # It is large, and few calls need it.
 
@@ -207,10 +202,11 @@ async def _denial(store: Store, service: Service, number: int, networks: set[str
     members = {} if claim is None else (await store.snapshot(keys.member.prefix(claim.value.decode()))).items
     ids = (key.rpartition("/")[2] for key in members)
     own = [keys.port(service.network, id) for id in ids if id.startswith(service.network)]
-    question, is_local = Question(protocol=Protocol.TCP, number=number), networks == {service.network}
     for port in readable(Port, await read_all(store, own)):
         try:
-            verdict = await why_of_service(store, port, service, question, is_local=is_local)
+            verdict = await why_of_service(
+                store, port, service, Question(protocol=Protocol.TCP, number=number)
+            )
         except IntentError:
             continue  # An end was deleted meanwhile.
         for choice in verdict.served.choices if verdict.served and not verdict.down else ():
