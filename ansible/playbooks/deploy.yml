@@ -114,11 +114,12 @@
             step: deploy
           register: plait_deployed
 
-        - name: Show how the services were replaced
+        - &show
+          name: Show how the services were replaced
           ansible.builtin.debug:
             msg: "{{ plait_deployed.replaced }}"
           when: plait_deployed.replaced | default([]) | length > 0
-      always:
+      always: &reload
         # nginx resolves its upstreams only when it reads its configuration. A rollback gives new addresses, too.
         - name: Reload nginx on the other hosts # noqa: risky-shell-pipe no-handler
           ansible.builtin.shell:
@@ -139,11 +140,26 @@
   gather_facts: false
   vars_files: [../roles/plait/vars/main.yml]
   tasks:
-    - name: Finish a deployment that has waited for later hosts, and judge the host
+    - name: Finish the deployments that have waited for later hosts
+      block:
+        - name: Repeat the deployment if necessary
+          plait.cluster.project:
+            project: *project
+            plan: "{{ plait_plan }}"
+            checked: "{{ plait_checked }}"
+            step: finish
+          when: plait_deployed.is_waiting | default(false) and not ansible_check_mode
+          throttle: 1
+          register: plait_deployed
+
+        - *show
+      always: *reload
+
+    - name: Judge the host
       plait.cluster.project:
         project: *project
         plan: "{{ plait_plan }}"
         checked: "{{ plait_checked }}"
-        step: "{{ 'finish' if plait_deployed.is_waiting | default(false) else 'judge' }}"
+        step: judge
       when: not ansible_check_mode
       throttle: 1

@@ -4,7 +4,7 @@ Rule 1: a host is deployed unless its files, settings and containers are as a de
 Rule 2: in the step `deploy`, the hosts take turns, and a failure keeps the release from the later ones.
 Rule 3: a first deployment replaces nothing, and its failure may be due to a later host. So it is judged, and
 repeated if necessary, only in the step `finish`, which follows the last host's turn.
-Rule 4: all other hosts end with the step `judge`, because a later host's release may have broken their sites.
+Rule 4: all hosts end with the step `judge`, because a later host's release may have broken their sites.
 Rule 5: a later host may fix a site that was down before, so that failure waits for `finish`, too.
 """
 

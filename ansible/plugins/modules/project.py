@@ -243,9 +243,14 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
     try:
         output = execute(module, folder, turn.commands)
     except ProgramError as error:
-        if turn.is_waiting or turns.awaits_fix(params["step"], output := error.args[1]):
-            return result | {"is_waiting": True, "output": "" if turn.is_waiting else output}
-        raise
+        if turn.is_waiting:
+            return result | {"is_waiting": True}
+        if not turns.awaits_fix(params["step"], error.args[1]):
+            raise
+        module.warn(
+            f"a site of {folder} was down before, and still is: this is repeated after the later hosts"
+        )
+        return result | {"is_waiting": True}
     save(folder, record | {"deployed": release.fingerprint(containers(module)), "is_first": turn.is_waiting})
     return result | {"is_waiting": turn.is_waiting, "output": output}
 

@@ -229,11 +229,14 @@ def test_a_failed_site_brings_the_last_lines_of_the_replaced_containers(begin):
     assert [line for line in host.output if "log of" in line] == ["  log of shop-api-2"]
 
 
-@pytest.mark.parametrize(("before", "waits"), [(502, True), (200, False)])
-def test_the_playbook_goes_on_to_later_hosts_only_if_the_site_was_down_before(begin, before, waits):
+@pytest.mark.parametrize(
+    ("before", "site", "waits"),
+    [(502, "a.example", True), (200, "a.example", False), (200, "new.example", False)],
+)
+def test_the_playbook_goes_on_to_later_hosts_only_if_the_site_was_down_before(begin, before, site, waits):
     host = Host([web := container("web", settings=WEB)], {"shop-web-1": before})
     rollout = begin(host, runs_on={"api": ["h2"]})
-    roll_back(rollout, {}, [Finding(web, Verdict.FAILS, "answers 502", "a.example")])
+    roll_back(rollout, {}, [Finding(web, Verdict.FAILS, "answers 502", site)])
     output = "\n".join(host.output)
     assert (turns.awaits_fix("deploy", output), turns.awaits_fix("finish", output)) == (waits, False)
 

@@ -46,7 +46,8 @@ def roll_back(
         runs = "runs" if any(c.has_process for c in watcher.inspect([name])) else "does not run"
         watcher.say(f"service {name} {states.get(name, 'is not replaced')}, and {runs}")
     hosts = sorted(watcher.cluster.other_hosts(()))
-    if hosts and not is_to_blame and any(finding.site for finding in findings):
+    failing = {(finding.container.origin.service, finding.site) for finding in findings if finding.site}
+    if hosts and failing and failing <= watcher.failed and not is_to_blame:
         watcher.say(
             f"the site was failing before, so the cause may be on {' or '.join(hosts)}: see 'plait logs "
             f"{watcher.project.config.name}', and deploy the fix there first"

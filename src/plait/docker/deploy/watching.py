@@ -29,7 +29,7 @@ class Failure(Invalid):
 class Watcher:
     """`project` follows Docker by `inspect`. `worked`: each service that did before, also with each site.
 
-    `served_s`: for how long those services had run.
+    `served_s`: for how long those services had run. `failed`: their sites that were down.
     """
 
     project: Project
@@ -37,6 +37,7 @@ class Watcher:
     cluster: ClusterFacts
     worked: set[tuple[str, str]] = field(default_factory=set)
     served_s: dict[str, float] = field(default_factory=dict)
+    failed: set[tuple[str, str]] = field(default_factory=set)
 
     @property
     def compose(self) -> Compose:
@@ -61,8 +62,12 @@ class Watcher:
                 working.append(container)
                 name, ran_s = container.origin.service, now - container.state.started_at_s
                 self.served_s[name] = min(ran_s, self.served_s.get(name, ran_s))
-                good = [answer.site for answer in sites.answers(container) if answer.is_good] if asks else []
-                self.worked.update((name, site) for site in ("", *good))
+                self.worked.add((name, ""))
+                for answer in sites.answers(container) if asks else ():
+                    if (finding := judge.of_answer(container, answer, 0, patience_s=0)) is None:
+                        self.worked.add((name, answer.site))
+                    elif finding.verdict is Verdict.FAILS:
+                        self.failed.add((name, answer.site))
         return working
 
     def note_backends(self, containers: Iterable[Container]) -> None:
