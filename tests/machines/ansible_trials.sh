@@ -388,7 +388,7 @@ nginx_follows_an_app_on_another_host() {
 }
 
 a_later_host_brings_the_fix_for_a_site() {
-    on h2 <<<'nsenter -nt "$(docker inspect -f {{.State.Pid}} "$(docker ps -qf name=pinboard-app)")" iptables -I INPUT -p tcp --dport 8000 -j REJECT'
+    on h2 <<<'nsenter -n -t "$(docker inspect -f {{.State.Pid}} "$(docker ps -qf name=pinboard-app)")" iptables -I INPUT -p tcp --dport 8000 -j REJECT'
     echo '# The fix.' >>"$pinboard/app/pins.py"
     play deploy 0 '-e @pins.yml'
     has_said 'was down before, and still is'
