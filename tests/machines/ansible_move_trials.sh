@@ -99,9 +99,10 @@ echo text >"files/a b"; ln "files/a b" files/hard; ln -s /nowhere files/link
 python3 -c 'import os; os.setxattr("files/a b", "user.note", b"one"); os.setxattr("files", "user.note", b"two")'
 chown -hR 1234:42 files key.bin; chmod 2750 files; chmod 4711 files/hard; touch -d 2001-02-03 files/empty files
 END
-    files_of_ledger h1 >"$place/files"
     place_ledger h1
     play_ledger 0
+    on h1 <<<'docker exec ledger-db-1 touch /files/upload' # Unchanged files would not tie viewer to db.
+    files_of_ledger h1 >"$place/files"
     touch "$place/databases"
     while [ -e "$place/databases" ] && sleep 0.2; do databases | dd of="$place/databases" oflag=append conv=notrunc,nocreat status=none; done >/dev/null 2>&1 &
     has_all_rows h1
