@@ -18,7 +18,7 @@ class Row(NamedTuple):
     is_time: bool = False
 
 
-_BRIDGE, _COUNTED = "Docker's bridge", "instructions"
+_BRIDGE, _COUNTED = "Docker's bridge", "instructions-trixie"
 ROWS = (
     Row("A visitor's whole request", "bridges over WireGuard", _COUNTED, "visitor: the shop.*, against .*"),
     Row("Starting 20 Compose services", _BRIDGE, "bridge-run-compose", "compose up, ratio", is_time=True),
