@@ -101,7 +101,7 @@ chown -hR 1234:42 files key.bin; chmod 2750 files; chmod 4711 files/hard; touch 
 END
     place_ledger h1
     play_ledger 0
-    on h1 <<<'docker exec ledger-db-1 sh -c "echo text >/files/upload"' # Unchanged files would not tie viewer to db.
+    on h1 <<<'docker exec -u 0 ledger-db-1 sh -c "echo text >/files/upload"' # Unchanged files would not tie viewer to db.
     files_of_ledger h1 >"$place/files"
     touch "$place/databases"
     while [ -e "$place/databases" ] && sleep 0.2; do databases | dd of="$place/databases" oflag=append conv=notrunc,nocreat status=none; done >/dev/null 2>&1 &
