@@ -63,7 +63,8 @@ class Mover:
             cluster = self._read_cluster(project.agent.host)
             planning = partial(planner.plan_move, networks=networks, request=request)
         plan = planning(project, cluster)
-        self.clients.compose.run_with(plan.override, "config", "--quiet")  # It reads the files as `up` will.
+        if not project.hashes or plan.override != project.files.before.override:
+            self.clients.compose.run_with(plan.override, "config", "--quiet")  # It reads them as `up` will.
         if jobs := project.config.scheduled & project.active & {*plan.here}:
             schedules.check_engine(self.clients.compose, project.config, sorted(jobs))
         fetches = [step for step in plan.steps if isinstance(step, steps.FetchImages)]

@@ -3,6 +3,7 @@
 import os
 import secrets
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -93,7 +94,11 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     compose = replace(find_compose(folder.path), warn=cache(caller.warn)).with_options(*folder.options())
     files, env_files = tuple(map(str, folder.files)), tuple(map(str, folder.named_env_files()))
     source = ProjectSource(project="", folder=str(folder.files[0].parent), files=files, env_files=env_files)
-    texts, config = ProjectFiles(Path("/"), source), compose.config()
+    texts = ProjectFiles(Path("/"), source)
+    with ThreadPoolExecutor(1) as beside:
+        quiet = replace(compose, warn=None).with_options(f"--file={folder.override}")
+        hashing = beside.submit(quiet.hashes if before.project else dict)
+        config = compose.config()
     if before.project not in ("", config.name):
         remedy = f"give {config.name!r} a folder of its own, or delete that file if this folder is a copy"
         if not folder.has_named_project:
@@ -109,13 +114,13 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     _check_files(folder, config.name, containers)
     neighbours = {c.origin.project for c in containers if c.origin.folder == str(folder.files[0].parent)}
     hashes = {}
-    if before.project:
-        with suppress(Invalid):  # The override file may name a service that is gone.
-            hashes = compose.with_options(f"--file={folder.override}").hashes()
+    with suppress(Invalid):  # The override file may name a service that is gone.
+        hashes = hashing.result()
+    has_profiles = any(service.profiles for service in config.services.values())
     project = Project(
         config=config,
         files=replace(folder, is_shared=bool(neighbours - {config.name})).state(),
-        active=frozenset(compose.active_config().services),
+        active=frozenset((compose.active_config() if has_profiles else config).services),
         containers=containers,
         networks=clients.docker(DockerEngine.networks_by_name),
         images=clients.docker(partial(_images, config)),

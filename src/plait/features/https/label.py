@@ -22,8 +22,7 @@ from plait.features.https.model import (
     port_of,
 )
 from plait.fields.table import TRUTHS
-from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join, ServiceUse, Site
-from plait.frontends.engines.serving import shortened
+from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join, ServiceUse, Site, shortened
 from plait.intent import Intent, IntentError, NotFound
 from plait.intent.label_objects import end_unused
 from plait.model import checks

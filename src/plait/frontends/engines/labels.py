@@ -15,6 +15,7 @@ plait.migration=true             `plait docker deploy` runs it first
 A feature may add a label of its own, whose text only that feature reads.
 """
 
+import hashlib
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -38,6 +39,7 @@ from plait.model.routing.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.typos import misspelt
 
+_LONGEST_NAME = 63
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 ROUTES, TRAEFIK = "plait.routes", "plait.traefik"
 ROLLING, MIGRATION = "plait.rolling", "plait.migration"
@@ -149,6 +151,14 @@ class FeatureLabel(Protocol):
 def feature_label(name: str) -> FeatureLabel:
     """Return one of `OF_FEATURES`."""
     return cast(FeatureLabel, features.load(f"{OF_FEATURES[name]}.label:LABEL"))
+
+
+def shortened(name: str) -> str:
+    """Return a name that is short enough for a service: one that is too long ends in a digest."""
+    if len(name) <= _LONGEST_NAME:
+        return name
+    digest = hashlib.blake2b(name.encode(), digest_size=4).hexdigest()
+    return name[: _LONGEST_NAME - len(digest)] + digest
 
 
 def service_names(settings: ContainerSettings) -> set[str]:

@@ -8,14 +8,13 @@ that has the service in its view does so, because the container's host may be go
 the store if all remaining containers are ready and declare the same.
 """
 
-import hashlib
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label
+from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label, shortened
 from plait.frontends.engines.provisioning import beside_swarm
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.frontends.publishing import egress_network, outside_name
@@ -40,8 +39,6 @@ from plait.model.view.records import Key
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_objects
-
-_LONGEST_NAME = 63
 
 
 async def find_service(intent: Intent, port: Port, name: str) -> Service | None:
@@ -211,14 +208,6 @@ async def find(intent: Intent, ref: str) -> Service | None:
         return await intent.services.get(ref)
     except NotFound:
         return None
-
-
-def shortened(name: str) -> str:
-    """Return a name that is short enough for a service: one that is too long ends in a digest."""
-    if len(name) <= _LONGEST_NAME:
-        return name
-    digest = hashlib.blake2b(name.encode(), digest_size=4).hexdigest()
-    return name[: _LONGEST_NAME - len(digest)] + digest
 
 
 class ServiceReconciler:

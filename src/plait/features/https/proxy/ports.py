@@ -22,8 +22,8 @@ from plait.features.https.proxy.namespace import PUBLIC_INTERFACE
 from plait.features.https.settings import ProxySettings
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import Attachments
+from plait.frontends.engines.labels import shortened
 from plait.frontends.engines.provisioning import give_up
-from plait.frontends.engines.serving import shortened
 from plait.frontends.publishing import publish_here
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken, egress
 from plait.intent.errors import Full
