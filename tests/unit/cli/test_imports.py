@@ -142,8 +142,6 @@ def test_a_command_loads_only_what_it_uses(
 @pytest.mark.ci
 def test_a_deployment_loads_neither_the_agent_nor_the_compiler() -> None:
     modules = "plait.features.https.label, plait.docker.compose.moving, plait.docker.deploy.deploying"
-    program = (
-        f"import sys, plait.cli.engines.docker, {modules}; print(*sys.modules)"
-    )
+    program = f"import sys, plait.cli.engines.docker, {modules}; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, text=True)
     assert not below(set(done.stdout.split()), *OF_DAEMONS, "plait.apps", "plait.flows.tables")
