@@ -97,7 +97,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     texts = ProjectFiles(Path("/"), source)
     with ThreadPoolExecutor(1) as beside:
         quiet = replace(compose, warn=None).with_options(f"--file={folder.override}")
-        hashing = beside.submit(quiet.hashes if before.project else dict)
+        hashing = beside.submit(lambda: quiet.hashes() if before.project else {})
         config = compose.config()
     if before.project not in ("", config.name):
         remedy = f"give {config.name!r} a folder of its own, or delete that file if this folder is a copy"
