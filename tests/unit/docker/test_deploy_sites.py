@@ -1,5 +1,6 @@
 """A deployment's dealings with the sites and the services behind them, on a model of Docker."""
 
+import asyncio
 import dataclasses
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +24,7 @@ from plait.docker.deploy.rollout import Rollout
 from plait.docker.deploy.watching import Failure, Watcher
 from plait.net.containers.listeners import SocketEnd
 from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
 
 WEB = {"labels": {"plait.http": "a.example:80"}, "depends_on": {"api": {}}, "image": "nginx"}
 API = {"labels": {"plait.service": "api:80:8000"}}
@@ -347,3 +349,26 @@ def test_a_return_to_the_serving_release_after_an_interruption_does_not_hold_it(
     monkeypatch.setattr(Rollout, "hold", lambda _, ids, beside=(): held.extend(ids if beside else ()))
     begin(host).roll("api", [unjudged])
     assert (held, host.commands) == ([], [("stop", "shop-api-2"), ("rm", "shop-api-2")])
+
+
+def test_a_deployment_inspects_its_own_containers_each_time_and_others_only_once():
+    foreign = API | {"labels": {"com.docker.compose.project": "blog"}}
+    present = {c.id: c for c in (container("api"), container("wiki", settings=foreign))}
+    asked = []
+
+    class Engine(DockerEngine):
+        async def containers(self):
+            return [*present.values()]
+
+        async def container(self, id):
+            asked.append(present[id].name)
+            return present[id]
+
+    clients = SimpleNamespace(docker=lambda work: asyncio.run(work(Engine(None))))
+    watcher = Watcher(project(api=API), clients, ClusterFacts(host="h1", stored=BLANK))
+    watcher.inspect(["api"])
+    ended = container("api", status="exited")
+    present[ended.id] = ended
+    assert watcher.inspect(["api"]) == [ended]
+    assert asked == ["shop-api-1", "shop-wiki-1", "shop-api-1"]
+    assert [c.name for c in watcher.project.strangers] == ["shop-wiki-1"]

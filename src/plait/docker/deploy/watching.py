@@ -12,7 +12,7 @@ from plait.docker.compose.reading import Clients
 from plait.docker.deploy import backends, judge, services, sites
 from plait.docker.deploy.judge import Finding, Verdict
 from plait.model.checks import Invalid
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import DockerEngine
 
 _LAST_LINES = 50
@@ -50,8 +50,16 @@ class Watcher:
 
     def inspect(self, names: Collection[str]) -> list[Container]:
         """Return the containers that some services have now."""
-        self.project = replace(self.project, containers=self.clients.docker(DockerEngine.inspect))
+        self.project = replace(self.project, containers=self.clients.docker(self._containers))
         return self.project.containers_of(names)
+
+    async def _containers(self, engine: DockerEngine) -> list[Container]:
+        """Other projects' containers are inspected only once, because a host may have hundreds."""
+        name, known = self.project.config.name, self.project.containers
+        others = {c.id: c for c in known if ComposeOrigin.of_any(c.labels).project != name}
+        ids = [listed.id for listed in await engine.containers()]
+        inspected = await engine.inspect(id for id in ids if id not in others)
+        return [*inspected, *(others[id] for id in ids if id in others)]
 
     def note_what_works(self, names: Collection[str], *, asks: bool) -> list[Container]:
         """Return the containers that run well."""
