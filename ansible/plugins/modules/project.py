@@ -250,7 +250,7 @@ def run(module: AnsibleModule, folder: Path, root: Path, secrets: env_files.Secr
         module.warn(
             f"a site of {folder} was down before, and still is: this is repeated after the later hosts"
         )
-        return result | {"is_waiting": True}
+        return result | {"is_waiting": True, "output": error.args[1]}
     save(folder, record | {"deployed": release.fingerprint(containers(module)), "is_first": turn.is_waiting})
     return result | {"is_waiting": turn.is_waiting, "output": output}
 
