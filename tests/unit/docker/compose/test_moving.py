@@ -7,8 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from plait.docker.adoption import adopting
+from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.records import HostState
-from plait.docker.compose import reading, steps
+from plait.docker.compose import planner, reading, steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.folder import LINK, ProjectFolder, is_override
 from plait.docker.compose.handover import Handover
@@ -24,6 +26,7 @@ from plait.store.memory import MemoryStore
 # Docker's client with its Compose. It reaches the daemon whose bridge has the id BRIDGE, or none.
 DOCKER = r"""#!/bin/sh
 printf '%s\n' "$WARNINGS" >&2
+echo "$*" >>calls
 case "$*" in
 *dial-stdio)
     [ "$BRIDGE" ] || exit 1
@@ -31,7 +34,10 @@ case "$*" in
     printf 'HTTP/1.1 200 OK\r\n\r\n[{"Id": "%s", "Name": "bridge"}]' "$BRIDGE" ;;
 *version*) echo 2.40.0 ;;
 *name=ledger*json) echo '{"name": "ledger"}' ;;
-*json) echo '{"name": "shop"}' ;;
+*profile=*json) printf '{"name": "shop", "services": {%s}}' "$ACTIVE$INACTIVE" ;;
+*json) printf '{"name": "shop", "services": {%s}}' "$ACTIVE" ;;
+*compose.plait.yaml\ config) [ -z "$STALE" ] ;;
+*hash*) echo web 1 ;;
 *up*) echo "$DOCKER_HOST$DOCKER_CONTEXT $*" >called ;;
 esac
 """
@@ -191,3 +197,35 @@ async def test_the_facts_have_the_configured_dns_zone(read):
 async def test_the_facts_have_the_versions_of_compose_and_docker(read):
     project, _ = await read()
     assert (project.compose_version, project.docker_version) == ((2, 40, 0), (29, 10))
+
+
+@pytest.mark.parametrize(("inactive", "calls"), [("", 1), (', "debug": {"profiles": ["tools"]}', 2)])
+async def test_compose_is_asked_for_the_active_services_only_with_profiles(
+    read, monkeypatch, inactive, calls
+):
+    monkeypatch.setenv("ACTIVE", '"web": {}')
+    monkeypatch.setenv("INACTIVE", inactive)
+    monkeypatch.setattr(reading.DockerEngine, "image", lambda *_: asyncio.sleep(0))
+    project, _ = await read()
+    assert (project.active, Path("calls").read_text().count("config --format=json")) == ({"web"}, calls)
+
+
+@pytest.mark.parametrize(
+    ("state", "is_checked"),
+    [("unchanged", False), ("missing", True), ("outdated", True), ("edited", True), ("refused", True)],
+)
+async def test_compose_checks_the_planned_override_file_unless_it_has_just_read_that_text(
+    read, monkeypatch, state, is_checked
+):
+    project, _ = await read()
+    planned = project.files.moved("shop", ["x-a: 1"], []).override
+    present = {"outdated": project.files.moved("shop", [], []).override, "edited": f"{planned}x-mine: 2\n"}
+    if state != "missing":
+        Path("compose.plait.yaml").write_text(present.get(state, planned))
+    monkeypatch.setenv("STALE", "yes" if state == "refused" else "")
+    monkeypatch.setattr(adopting, "plan_project", lambda *_, **__: asyncio.sleep(0, NetworkPlan()))
+    monkeypatch.setattr(planner, "plan_move", lambda *_, **__: steps.Plan(steps=[], override=planned))
+    project, clients = await read()
+    clients.caller.run = lambda work: asyncio.run(work(Intent(MemoryStore())))
+    await asyncio.to_thread(Mover(project, clients, print, is_dry=True).move, Request(), renumber=False)
+    assert ("config --quiet" in Path("calls").read_text()) == is_checked
