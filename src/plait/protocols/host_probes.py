@@ -20,6 +20,19 @@ def next_on_ring(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:
     return next_among(here, (host for host in hosts if PROBES_HOSTS in host.abilities))
 
 
+def candidates(
+    probed: Mapping[str, LiveHost], records: Mapping[str, LiveHost], changed: Set[str]
+) -> Iterable[LiveHost]:
+    """Return the records that may be next on the ring after some have changed.
+
+    Many hosts report at once when a rack fails, and a sort of all records after each report would cost
+    each agent hosts x reports.
+    """
+    if any(records.get(name) is not host for name, host in probed.items()):
+        return records.values()
+    return [records[name] for name in {*probed, *changed} if name in records]
+
+
 def next_among(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:
     """Return the hosts that follow `here` on a ring of `hosts`, by name."""
 

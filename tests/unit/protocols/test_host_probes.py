@@ -1,13 +1,14 @@
 """Which hosts probe each other, and when one misses another."""
 
 from collections import Counter
+from random import Random
 
 import pytest
 from msgspec.structs import replace
 
 from plait.model.cluster.reachability import PROBES_HOSTS
 from plait.model.entities import LiveHost
-from plait.protocols.host_probes import Silences, next_on_ring
+from plait.protocols.host_probes import Silences, candidates, next_on_ring
 
 ROUNDS = 3
 
@@ -35,6 +36,27 @@ def test_each_host_probes_and_is_probed_by_three_others_at_most(count: int) -> N
     hosts = [host(name) for name in ("plumless", "buckeroo", *(f"h{number}" for number in range(count - 2)))]
     probed = Counter(name for each in hosts for name in next_on_ring(each.name, hosts))
     assert probed == {each.name: min(3, count - 1) for each in hosts}
+
+
+@pytest.mark.parametrize("count", [3, 6, 40])
+def test_the_ring_follows_the_changed_records_to_the_same_hosts_as_a_sort_of_all(count):
+    random, names, records, probed = Random(count), [f"h{n}" for n in range(count)], {}, {}
+    for _ in range(300):
+        changed = set(random.sample(names, random.randint(0, 3)))
+        for name in sorted(changed):
+            records[name] = replace(host(name), abilities=random.choice([(), *3 * [(PROBES_HOSTS,)]]))
+            if random.random() < 0.3:
+                del records[name]
+        probed = next_on_ring("h0", candidates(probed, records, changed))
+        assert probed == next_on_ring("h0", records.values())
+
+
+def test_a_report_of_a_far_host_costs_no_look_at_all_hosts():
+    records = {f"h{n}": host(f"h{n}") for n in range(1000)}
+    probed = next_on_ring("h0", records.values())
+    far = max(records.keys() - probed.keys())
+    records[far] = replace(records[far], misses=("h1",))
+    assert {each.name for each in candidates(probed, records, {far})} == {*probed, far}
 
 
 def test_a_host_without_the_ability_is_not_probed() -> None:

@@ -20,7 +20,7 @@ from plait.agent.part import Part, Task
 from plait.model.cluster.grants import Confinement
 from plait.model.cluster.reachability import PROBES_HOSTS, HostReachability
 from plait.model.entities import LiveHost
-from plait.protocols.host_probes import Silences, next_on_ring
+from plait.protocols.host_probes import Silences, candidates, next_on_ring
 from plait.reach.hosts import Outlast, SharedHosts, living_hosts, never_outlasts
 from plait.reach.opening import Plane
 from plait.runtime.tasks import next_tick
@@ -102,6 +102,7 @@ class HostProbes(Part):
         self._silences = Silences(echoes.here, rounds=ceil(silence_s / ROUND_S))
         self._losses = HostReachability()
         self._is_ring_stale = False
+        self._changed: set[str] = set()
         self._testimony: tuple[tuple[str, ...], tuple[str, ...]] = (), ()
         self._lost: set[str] = set()
 
@@ -109,6 +110,7 @@ class HostProbes(Part):
         """Take the hosts' records (`OnLosses`), because the view lacks unreachable hosts and reports."""
         self._losses = losses
         self._is_ring_stale = True
+        self._changed |= touched
         self._log_verdicts(touched)
         self._report_silent_hosts()
 
@@ -116,9 +118,9 @@ class HostProbes(Part):
         """Run for ever."""
         while True:
             if self._is_ring_stale:
-                self._is_ring_stale = False
-                reached = filter(self._reaches, self._losses.records.values())
-                self._silences.probe(next_on_ring(self._echoes.here, reached))
+                hosts = candidates(self._silences.probed, self._losses.records, self._changed)
+                self._is_ring_stale, self._changed = False, set()
+                self._silences.probe(next_on_ring(self._echoes.here, filter(self._reaches, hosts)))
             probed = self._silences.probed.values()
             answered = await self._echoes.round(probed) if probed else None
             is_urgent = answered is not None and self._silences.end_round(answered)
