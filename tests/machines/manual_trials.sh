@@ -195,8 +195,9 @@ the_shop_is_prepared_for_deployments() {
 }
 
 visitors_order() { # at proxy $1 until there is the file `enough`; each request leaves its status
+    local why='%{errormsg} (TCP %{time_connect} s, TLS %{time_appconnect} s, all %{time_total} s)\n'
     while [ -d "$place" ] && [ ! -e "$place/enough" ] && kill -0 $$ 2>/dev/null; do
-        visit "$1" /api/orders -d tea -o /dev/null -w '%{http_code}\n' || true
+        visit "$1" /api/orders -d tea -o /dev/null -w '%{http_code}\n%{onerror}%{stderr}'"$(date +%T) at $1: $why" || true
         sleep 0.2
     done >>"$place/requests"
 }
