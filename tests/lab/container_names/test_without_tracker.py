@@ -66,6 +66,8 @@ def options(engines: Engines, request: pytest.FixtureRequest) -> Iterator[tuple[
 
 def test_a_container_tracks_nothing_and_keeps_its_dns_when_it_leaves(engines: Engines) -> None:
     stub = (scene := Scene(engines, "plain")).stub
+    # The tracker runs for some milliseconds after the flush, and may have seen the scene's last probe.
+    left = namespaces.inside(stub.namespace, entries)
     with dns_server(stub.namespace) as clients:
         scene.expect_both()
         assert not clients
@@ -73,7 +75,7 @@ def test_a_container_tracks_nothing_and_keeps_its_dns_when_it_leaves(engines: En
             "exec", "client", "nslookup", "-type=a", OWN_NAMES[0], "127.0.0.1"
         )
     wait_until(lambda: page(str(stub.namespace), scene.far), "the other host's container answers")
-    assert namespaces.inside(stub.namespace, entries) == 0 or tracks_anyway()
+    assert namespaces.inside(stub.namespace, entries) <= left or tracks_anyway()
 
     with resolver_dead(scene.h1.host):
         scene.expect_docker()
